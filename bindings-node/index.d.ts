@@ -2615,6 +2615,11 @@ export interface Inspection {
   unfreed?: string;
   /** Why the store is poisoned, if it is. It must then be reopened. */
   poisoned?: string;
+  /**
+   * What is wrong with the journal of the cursors and the state, if it is corrupt or unreadable, or
+   * has lost changes.
+   */
+  journalDamage?: string;
 }
 
 /** The number of a cursor's jobs in each state. */

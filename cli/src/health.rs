@@ -28,7 +28,7 @@ pub enum Kind {
     Poisoned,
     /// A directory or the root is missing, hangs or fails.
     Offline,
-    /// Messages are missing, and the operator has not abandoned them.
+    /// Messages or changes of the journal are missing, and the operator has not abandoned them.
     Loss,
     /// Appends are refused.
     Refused,
@@ -304,6 +304,12 @@ impl Health {
         if let Some(why) = &inspection.poisoned {
             self.add(Kind::Poisoned, "the store is poisoned", why);
             self.advise_on_poison(&inspection.directories);
+        }
+        if let Some(why) = &inspection.journal_damage
+            && inspection.root_disk.offline.is_none()
+        {
+            self.add(Kind::Loss, "the journal is damaged", why);
+            self.advise("stop the program, and keep what is left", "repair");
         }
         if let Some(why) = &inspection.unfreed {
             self.add(Kind::Full, "deleting segments frees no space", why);

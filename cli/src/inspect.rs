@@ -25,7 +25,7 @@ Examples:
 
 In JSON the output is one object: root, was_clean, watermarks (start, flushed, indexed, appended),
 segment_size, store_bytes, capacity_bytes, index_bytes, root_disk, directories, segments, queues,
-offline, losses, refused, unfreed, poisoned, maps.
+offline, losses, refused, unfreed, poisoned, journal_damage, maps.
 
 The store is opened read-only, so another process may write it at the same time. Then, and after a
 crash, `flushed` is the position that was last saved; the log ends at `appended`.";
@@ -156,6 +156,7 @@ fn problems(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
     }));
     lines.extend(inspection.refused.as_ref().map(ToString::to_string));
     lines.extend(inspection.poisoned.as_ref().map(|why| format!("poisoned: {why}")));
+    lines.extend(inspection.journal_damage.clone());
     for (at, line) in lines.iter().enumerate() {
         let painted = output.paint(red, line);
         output.styled_line(if at == 0 { format!("\n{painted}") } else { painted })?;

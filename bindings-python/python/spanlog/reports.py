@@ -408,6 +408,8 @@ class Inspection:
         refused: Why appends are refused, if they are.
         unfreed: The likely cause if deleting segments frees no space.
         poisoned: Why the store is poisoned, if it is. It must then be reopened.
+        journal_damage: What is wrong with the journal of the cursors and the state, if it is
+            corrupt or unreadable, or has lost changes.
     """
 
     root: str
@@ -428,6 +430,7 @@ class Inspection:
     refused: str | None
     unfreed: str | None
     poisoned: str | None
+    journal_damage: str | None
 
 
 @dataclass(frozen=True, slots=True)

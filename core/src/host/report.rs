@@ -190,6 +190,9 @@ pub struct Inspection {
     pub unfreed: Option<String>,
     /// Why the store is poisoned, if it is. It must then be reopened.
     pub poisoned: Option<String>,
+    /// What is wrong with the journal of the cursors and the state, if it is corrupt or unreadable,
+    /// or has lost changes.
+    pub journal_damage: Option<String>,
 }
 
 /// The metrics of a store. Counters start at 0 when the store is opened, except for those of

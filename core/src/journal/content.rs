@@ -10,8 +10,10 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use crate::journal::format::{
     Change, EVERYTHING, FRAME_HEADER_BYTES, HEADER_BYTES, Moment, change_bytes,
 };
+use crate::journal::remains::Remains;
+use crate::journal::seal::Seal;
 use crate::journal::short::Previous;
-use crate::journal::source::{Frame, Half, LaterFrame, Source, invalid_change};
+use crate::journal::source::{Area, Frame, Half, LaterFrame, Source, invalid_change};
 use crate::journal::values::Values;
 
 /// The number of removed keys that are remembered for the log even if the map is empty.
@@ -19,6 +21,9 @@ const MIN_REMEMBERED_KEYS: usize = 1024;
 
 /// If more keys have changed, the log gets the whole map. So many take about 20 MB of memory.
 const MAX_REMEMBERED_KEYS: usize = 250_000;
+
+/// The number of a half exceeds that of the other one by far less. Each opening adds a CRC.
+const MAX_NUMBER_STEP: i64 = 1 << 40;
 
 /// A log that ends after every frame.
 pub(super) const ENDLESS: Moment = Moment { position: Position::new(u64::MAX), next: u64::MAX };
@@ -52,6 +57,10 @@ pub(super) struct Loaded {
     pub end: u64,
     /// The file refers to a part of the log that does not exist.
     pub is_ahead: bool,
+    /// The offset of the first frame that was durable and is corrupt.
+    pub corrupt_at: Option<u64>,
+    /// The frames after one that could not be corrected. `content` lacks them.
+    pub remains: Option<Remains>,
 }
 
 impl Content {
@@ -62,7 +71,15 @@ impl Content {
     /// `Corrupt` if no half is valid, `Version` if another release wrote the file, or any error of
     /// the disk.
     pub(super) fn load(source: &mut Source<'_>, end: Moment) -> Result<Loaded> {
-        let halves = source.halves()?;
+        let mut halves = source.halves()?;
+        let mut broken = BrokenHalf::find(source, &halves)?;
+        let corrupt_at = broken.as_ref().and_then(|broken| broken.corrupt_at(end.position));
+        if let Some(BrokenHalf { seals, .. }) = &broken
+            && source.correct(&seals[0], |source| Ok(source.halves()?.len() > halves.len()))?
+        {
+            halves = source.halves()?;
+            broken = None;
+        }
         let corrupt = || Error::new(ErrorKind::Corrupt, "neither half of the journal is valid");
         let newest = halves.last().ok_or_else(|| corrupt().with_offset(0))?;
         let fitting = halves.iter().rfind(|half| half.first.moment.position <= end.position);
@@ -74,6 +91,18 @@ impl Content {
         }
         loaded.number = newest.number;
         loaded.is_ahead |= half.number != newest.number;
+        loaded.corrupt_at = loaded.corrupt_at.or(corrupt_at);
+        if let Some(BrokenHalf { area, seals }) = broken {
+            loaded.number = seals[0].number;
+            if corrupt_at.is_some() {
+                // The older half ends with the same map, except for the change that did not fit.
+                let remains = loaded.remains.get_or_insert_default();
+                remains.read(source, (&area, area.first_frame()), &seals, limit)?;
+                loaded.start = area.start;
+            } else {
+                loaded.is_ahead |= was_durable(&area, area.start, &seals);
+            }
+        }
         let content = &mut loaded.content;
         loaded.is_ahead |= end.position < content.moment.position || end.next < content.moment.next;
         if fitting.is_none() || end.next < half.first.moment.next {
@@ -89,7 +118,7 @@ impl Content {
     pub(super) fn salvage(bytes: &[u8]) -> Self {
         let mut source = Source::of_bytes(bytes);
         if let Ok(loaded) = Self::load(&mut source, ENDLESS) {
-            return loaded.content;
+            return loaded.into_content();
         }
         // Bytes in memory cause no errors of the disk.
         let mut areas = source.areas().unwrap_or_default();
@@ -258,7 +287,91 @@ impl Content {
     }
 }
 
+/// Returns true if one of the later `seals` of a half shows that the frame at `at` was durable.
+fn was_durable(area: &Area, at: u64, seals: &[Seal]) -> bool {
+    seals.iter().any(|seal| at < seal.durable_end(area.start))
+}
+
+/// The newest half, if only its seals show that: its header or its first frame is invalid.
+struct BrokenHalf {
+    area: Area,
+    /// At least one.
+    seals: Vec<Seal>,
+}
+
+impl BrokenHalf {
+    fn find(source: &mut Source<'_>, valid: &[Half]) -> Result<Option<Self>> {
+        let mut newer = match valid.last() {
+            Some(half) => half.number + 1..half.number + MAX_NUMBER_STEP,
+            None => 1..i64::MAX,
+        };
+        let mut found = None;
+        for area in source.areas()? {
+            if valid.iter().any(|half| half.area.start == area.start) {
+                continue;
+            }
+            let mut seals = source.seals(&area, area.start)?;
+            let numbers = seals.iter().map(|seal| seal.number);
+            if let Some(number) = numbers.filter(|number| newer.contains(number)).max() {
+                seals.retain(|seal| seal.number == number);
+                newer.start = number;
+                found = Some(Self { area: area.with_number(number), seals });
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns its offset, unless a crash explains it. Recovery overwrites a half that is after the
+    /// `end` of the log, even if it is durable.
+    fn corrupt_at(&self, end: Position) -> Option<u64> {
+        let start = self.area.start;
+        (self.seals[0].moment.position <= end && was_durable(&self.area, start, &self.seals))
+            .then_some(start)
+    }
+}
+
 impl Loaded {
+    /// Returns the map with the changes of all valid frames.
+    pub fn into_content(mut self) -> Content {
+        for (moment, changes) in self.remains.unwrap_or_default().frames {
+            changes.into_iter().for_each(|mut change| self.content.apply_unlogged(&mut change));
+            self.content.moment = moment;
+        }
+        self.content
+    }
+
+    /// Returns the frame at [`Loaded::end`] and its end. If it is invalid, decides whether that is
+    /// the end of the half or corruption.
+    fn next_frame(
+        &mut self,
+        source: &mut Source<'_>,
+        area: &Area,
+        limit: Position,
+    ) -> Result<Option<(LaterFrame, u64)>> {
+        let at = self.end;
+        if let Some(found) = source.later_frame(area, at)? {
+            return Ok(Some(found));
+        }
+        let mut seals = source.seals(area, at)?;
+        seals.retain(|seal| seal.number == self.number);
+        let is_valid = |source: &mut Source<'_>| Ok(source.later_frame(area, at)?.is_some());
+        // Another process may have written the frame since.
+        if seals.is_empty() || is_valid(source)? {
+            return Ok(None);
+        }
+        let is_corrupt = was_durable(area, at, &seals);
+        if is_corrupt {
+            self.corrupt_at.get_or_insert(at);
+        }
+        if source.correct(&seals[0], is_valid)? {
+            return source.later_frame(area, at);
+        }
+        if is_corrupt {
+            self.remains.get_or_insert_default().read(source, (area, at), &seals, limit)?;
+        }
+        Ok(None)
+    }
+
     /// Applies the frames of a half up to the position `limit`. The log has the records of changes
     /// before the offset `next`.
     ///
@@ -273,11 +386,14 @@ impl Loaded {
             number,
             end: first.end,
             is_ahead: false,
+            corrupt_at: None,
+            remains: None,
         };
         loaded.apply_frame(source, &first, next, |_| {})?;
         let mut previous = Previous::at(first.moment);
-        while let Some((frame, end)) = source.later_frame(&area, loaded.end)? {
+        while let Some((frame, end)) = loaded.next_frame(source, &area, limit)? {
             match frame {
+                LaterFrame::Seal(seal) => previous = Previous::at(seal.moment),
                 LaterFrame::Long(frame) if frame.moment.position <= limit => {
                     previous.set(frame.moment, None);
                     let note = |key: &str| previous.set(frame.moment, Some(key));

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use spanlog_engine::base::crc::crc;
+use spanlog_engine::base::crc::{crc, extend_crc};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::{BoundedRoot, Directories, FreezeCheck};
 use spanlog_engine::disk::{
@@ -19,10 +19,12 @@ use spanlog_engine::disk::{
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL_SUCCESSOR, discard};
 
-use crate::journal::content::{Content, Loaded};
+use crate::journal::content::{Content, ENDLESS, Loaded};
 use crate::journal::format::{Change, MAX_HALF_BYTES, Moment, header, put_change, put_frame};
 use crate::journal::image::Image;
 use crate::journal::reading::{digest, older_digest};
+use crate::journal::remains::Remains;
+use crate::journal::seal::{SEAL_BYTES, Seal, parity};
 use crate::journal::short::Previous;
 use crate::journal::sizing::Sizing;
 use crate::journal::source::Source;
@@ -50,12 +52,21 @@ pub(super) struct JournalFile {
     pub gauge: WriteGauge,
     /// Active once `disk` and `file` are those of a [`BoundedRoot`].
     freeze: FreezeCheck,
-    /// The current half: its number, where it starts and where the next frame starts.
+    /// The highest number that a half may have, also in a successor that was given up.
     number: i64,
+    /// The current half: its number, where it starts and where the next frame starts.
+    current: i64,
     start: u64,
     end: u64,
-    /// Where its frames have to end.
+    /// Where its frames have to end. Two seals fit after that.
     limit: u64,
+    /// The offset of its last seal, and the number of writes before it.
+    sealed: Option<(u64, u64)>,
+    /// [`Seal::durable`] of the next seal, and of the last [`JournalFile::confirm`].
+    durable: u64,
+    confirmed: u64,
+    /// The file has corrupt or unreadable bytes, and should be replaced.
+    pub is_damaged: bool,
     /// The CRC of its header, which the checksum of each frame covers.
     header_crc: u32,
     /// The moment of the first frame of the current half.
@@ -80,11 +91,15 @@ pub(super) struct JournalFile {
 
 impl JournalFile {
     /// Opens the file at `path`, which the first change creates. Returns the map as it was when the
-    /// log ended at `end`.
+    /// log ended at `end`, and the frames that it lacks because they follow corrupt ones.
     ///
     /// # Errors
     /// As [`Content::load`], or any error of the disk.
-    pub fn open(disk: &Arc<dyn Disk>, path: &Path, end: Moment) -> Result<(Self, Content)> {
+    pub fn open(
+        disk: &Arc<dyn Disk>,
+        path: &Path,
+        end: Moment,
+    ) -> Result<(Self, Content, Option<Remains>)> {
         let mut this = Self {
             disk: Arc::clone(disk),
             directories: Weak::new(),
@@ -97,9 +112,14 @@ impl JournalFile {
             gauge: WriteGauge::default(),
             freeze: FreezeCheck::default(),
             number: 0,
+            current: 0,
             start: 0,
             end: 0,
             limit: 0,
+            sealed: None,
+            durable: 0,
+            confirmed: 0,
+            is_damaged: false,
             header_crc: 0,
             first: Moment::default(),
             next: 0,
@@ -113,15 +133,21 @@ impl JournalFile {
             frame: Vec::new(),
         };
         let Some(mut source) = Source::open(disk.as_ref(), path)? else {
-            return Ok((this, Content::default()));
+            return Ok((this, Content::default(), None));
         };
         let older = older_digest(&mut source, this.limits).map_err(|error| error.at(path))?;
-        let Loaded { content, start, first, number, is_ahead, .. } =
+        let Loaded { content, start, first, number, is_ahead, corrupt_at, remains, .. } =
             Content::load(&mut source, end).map_err(|error| error.at(path))?;
         // After a power failure, there may be valid frames after the end of this half, and after a
         // lost start of the other one. They must not become valid again. Therefore the next change
         // starts a new half, whose number was not used before. This one may not be durable yet.
-        this.number = number + 1 + i64::from(source.crc(0, 0..source.len_bytes())?);
+        let mut sum = 0;
+        source.visit_readable(0..source.len_bytes(), 0, |_, part| sum = extend_crc(sum, part))?;
+        this.number = number + 1 + i64::from(sum);
+        if let Some(at) = corrupt_at.or(source.bad_sector) {
+            log::warn!("the journal is corrupt or unreadable at byte {at}: {}", path.display());
+            this.is_damaged = true;
+        }
         this.start = start;
         this.end = start + source.len_bytes() / 2;
         this.first = first;
@@ -131,7 +157,7 @@ impl JournalFile {
         this.is_compact = older.is_some_and(|older| older == digest(content.values()));
         this.is_stale = is_ahead;
         this.file = Some(open_or_take_over(disk.as_ref(), path)?);
-        Ok((this, content))
+        Ok((this, content, remains))
     }
 
     /// Lets calls fail instead of waiting for a frozen disk, if the store has another one.
@@ -235,7 +261,7 @@ impl JournalFile {
         let Some(file) = self.file.clone() else { return self.create(content, flush_log) };
         let image = Image::of(content);
         let half = half_of(file.as_ref());
-        if self.sizing.is_cramped(half, image.len_bytes) {
+        if self.is_damaged || self.sizing.is_cramped(half, image.len_bytes) {
             let outcome = self.replace(content, flush_log);
             // On a full disk, the file is used as long as the map fits.
             if outcome.is_ok() || self.file.is_none() || image.len_bytes > half {
@@ -432,13 +458,18 @@ impl JournalFile {
         self.start = image.start;
         self.end = image.end;
         let used = self.sizing.used_part(self.half_bytes(), (image.end - image.start) as usize);
-        self.limit = image.start + used as u64;
+        self.limit = image.start + used.saturating_sub(2 * SEAL_BYTES) as u64;
+        self.sealed = None;
+        self.durable = image.start;
+        self.confirmed = image.start;
+        self.is_damaged = false;
         self.first = moment;
         self.previous = Previous::at(moment);
         self.next = moment.next;
         self.is_compact = false;
         self.is_stale = false;
         self.number += 1;
+        self.current = self.number;
         self.header_crc = crc(&header(self.number));
         self.written += 1;
         self.begun = self.written;
@@ -471,8 +502,62 @@ impl JournalFile {
             return Ok(None);
         }
         let Some(file) = self.file.clone() else { return Ok(None) };
+        self.seal(file.as_ref())?;
         self.gauge.count_flush();
         Ok(Some((file, self.written)))
+    }
+
+    /// Appends a seal, if frames follow the last one. A closed file has the map twice instead.
+    fn seal(&mut self, file: &dyn File) -> Result<()> {
+        let is_sealed = self.sealed.is_some_and(|(at, _)| at + SEAL_BYTES as u64 == self.end);
+        if is_sealed || self.is_compact || self.end > self.limit {
+            return Ok(());
+        }
+        let mut seal = self.seal_at(self.end);
+        let Range { start, end } = seal.covered();
+        // Reading them back keeps this work out of each change.
+        self.frame.resize((end - start) as usize, 0);
+        if file.read_at(start, &mut self.frame).is_ok() {
+            seal.parity = parity(&self.frame);
+        }
+        if self.write_seal(file, &seal)? {
+            self.sealed = Some((seal.at, self.written));
+            self.end += SEAL_BYTES as u64;
+            self.previous = Previous::at(seal.moment);
+        }
+        Ok(())
+    }
+
+    /// Writes a seal to the end of the half, where it outlives the sector with the last frames.
+    /// That takes a block of its own.
+    pub fn confirm(&mut self) -> Result<()> {
+        let Some(file) = self.file.clone() else { return Ok(()) };
+        if self.confirmed < self.durable
+            && !self.is_stale
+            && self.write_seal(file.as_ref(), &self.seal_at(self.limit + SEAL_BYTES as u64))?
+        {
+            self.confirmed = self.durable;
+            self.written += 1;
+        }
+        Ok(())
+    }
+
+    fn seal_at(&self, at: u64) -> Seal {
+        let moment = self.previous.moment();
+        Seal { at, number: self.current, moment, durable: self.durable, parity: 0 }
+    }
+
+    /// Returns false if the seal was not written. The frames can become durable without it, for
+    /// example on a full disk that copies on write.
+    fn write_seal(&mut self, file: &dyn File, seal: &Seal) -> Result<bool> {
+        match file.write_at(seal.at, &seal.encode()) {
+            // It may still be written, over a later frame.
+            Err(error) if error.kind() == ErrorKind::Offline => {
+                self.is_stale = true;
+                Err(error)
+            }
+            outcome => Ok(outcome.is_ok()),
+        }
     }
 
     /// Records the outcome of a flush that began after `written` writes.
@@ -489,6 +574,9 @@ impl JournalFile {
             return Err(Error::new(ErrorKind::Io, "cannot flush the journal").at(&self.path));
         }
         self.flushed = self.flushed.max(written);
+        if let Some((at, _)) = self.sealed.filter(|(_, before)| *before <= written) {
+            self.durable = at;
+        }
         Ok(())
     }
 
@@ -566,6 +654,11 @@ pub fn repair_file(
     bytes: &[u8],
     is_valid: impl Fn(&str, &[u8]) -> bool,
 ) -> Result<()> {
+    let loaded = Content::load(&mut Source::of_bytes(bytes), ENDLESS);
+    if loaded.is_ok_and(|loaded| loaded.remains.is_some()) {
+        // Opening the store fills the gap from the log. It only needs a file that can be read.
+        return disk.replace(path, bytes);
+    }
     let mut content = Content::salvage(bytes);
     let invalid = content.values().entries().filter(|(key, value)| !is_valid(key, value));
     let removals: Vec<_> = invalid.map(|(key, _)| (key.to_owned(), None)).collect();

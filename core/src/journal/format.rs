@@ -17,7 +17,8 @@
 //! | 24-27 | number of the leading changes that the log has too |
 //! | 28- | changes: i16 length of the key, key, i32 length of the value or -1 if removed, value |
 //!
-//! The first invalid frame ends a half. `short` has another form for the frames of cursors.
+//! The first invalid frame ends a half, unless a `seal` shows that it was durable. `short` has
+//! another form for the frames of cursors.
 
 use spanlog_engine::base::bytes::{array, put, read_i16, read_i32, read_i64};
 use spanlog_engine::base::crc::extend_checksum;

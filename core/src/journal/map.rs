@@ -17,11 +17,11 @@ use spanlog_engine::engine::changes::{Changes, JOURNAL_TOPIC};
 use spanlog_engine::engine::deletions::{begin_forgetting, end_forgetting, keep_remaining};
 use spanlog_engine::engine::expirations::save_expirations;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::files::{discard, is_unreadable, private_dir, with_remedy};
+use spanlog_engine::files::{private_dir, with_remedy};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, set_expired};
 use spanlog_engine::log::{LogState, Purpose};
 use spanlog_engine::maintenance::cleaner::Hold;
-use spanlog_engine::options::{OnDamage, Options as EngineOptions, Origin};
+use spanlog_engine::options::{Options as EngineOptions, Origin};
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::{Deletions, FORGOTTEN_BEFORE, SLAVE_END};
@@ -32,9 +32,9 @@ use crate::journal::policy::{
 use crate::journal::reading::load_file;
 #[cfg(feature = "replication")]
 use crate::journal::records::INCOMPLETE;
-use crate::journal::records::{Incoming, next_offset};
+use crate::journal::records::{DAMAGED, Incoming, next_offset};
 use crate::journal::sizing::Claim;
-use crate::journal::state::{State, flush_log, journal_path, try_flush_log};
+use crate::journal::state::{State, end_of_log, flush_log, journal_path, try_flush_log};
 use crate::journal::successor::Successor;
 use crate::journal::topics::{Unpublished, decode_expirations, has_outdated_expiration};
 use crate::journal::values::{Values, number_at};
@@ -62,6 +62,10 @@ const MAX_REPLAYED_PARTS: u64 = 4;
 /// The journal of an open store. Thread-safe.
 pub struct Journal {
     pub(super) engine: Arc<Engine>,
+    /// The end of the log when the store was opened.
+    pub(super) opened_at: Moment,
+    /// Otherwise a report need not wait for the state, whose disk may hang.
+    pub(super) may_be_damaged: AtomicBool,
     /// The options in the map replace those of the store. The leader of a standby keeps its own.
     adopts_policy: AtomicBool,
     /// A change of the options has begun, and is not durable yet.
@@ -98,74 +102,33 @@ pub fn copied_to(values: &Values) -> Option<Position> {
 }
 
 impl Journal {
-    /// Opens the journal, and makes it agree with the log. If its file is bad, the store can still
-    /// be opened. The calls of the journal then fail, unless the store `is_member` of a group or
-    /// follows a leader. Requires: nothing was appended yet.
-    pub fn open(engine: &Arc<Engine>, options: &Options, is_member: bool) -> Result<Arc<Self>> {
-        let path = journal_path(engine.root());
-        let state = match State::open(engine) {
-            Err(error)
-                if error.kind() == ErrorKind::Corrupt
-                    || is_unreadable(engine.disk().as_ref(), &path) =>
-            {
-                let error = with_remedy(error);
-                log::warn!("cannot load the cursors and the state: {error}");
-                if is_member || options.replicates() && options.on_damage == OnDamage::Truncate {
-                    // The log or the leader has them.
-                    discard(engine.disk().as_ref(), &path)?;
-                    Ok(State::open(engine)?)
-                } else {
-                    Err(error)
-                }
-            }
-            other => Ok(other?),
-        };
-        let is_usable = state.is_ok() && !engine.options().read_only;
-        let journal = Arc::new(Self {
+    /// Creates a journal that fails with `error` until it gets its state.
+    pub(super) fn new(engine: &Arc<Engine>, options: &Options, error: Error) -> Self {
+        Self {
             engine: Arc::clone(engine),
+            opened_at: end_of_log(engine),
             adopts_policy: AtomicBool::new(false),
             is_changing_policy: AtomicBool::new(false),
-            is_incomplete: AtomicBool::new(state.is_err()),
+            is_incomplete: AtomicBool::new(true),
+            may_be_damaged: AtomicBool::new(true),
             has_master: options.master.is_some(),
-            state: Mutex::new(state),
+            state: Mutex::new(Err(error)),
             flushing: Mutex::default(),
             policy: Mutex::default(),
             expiring: Mutex::default(),
             first_term: AtomicU64::new(0),
             updates: AtomicU64::new(0),
             flushed_updates: AtomicU64::new(0),
-        });
-        engine.unlogged().connect(Arc::<Self>::downgrade(&journal));
-        if is_usable {
-            journal.recover()?;
         }
-        Ok(journal)
     }
 
-    fn recover(&self) -> Result<()> {
-        let is_ahead = self.with(|state| Ok(state.file().is_stale()))?;
-        self.with(|state| state.check_none_offline(&self.engine))?;
-        let is_bridged = self.with(|state| state.incoming.is_before_bridge(&self.engine))?;
-        self.with(|state| state.catch_up(&self.engine))?;
-        if !self.engine.log().status().is(LogState::EndMissing) {
-            if is_bridged {
-                // When those records return, they must not undo later changes.
-                return self.abandon_end();
-            }
-            self.hide_deleted()?;
-        }
-        // Before appends make the frames look valid that were ignored.
-        if is_ahead || self.with(|state| Ok(state.needs_flush))? {
-            return self.flush();
-        }
-        // Changes that only the log has would be lost with its disk. After a failure, the step
-        // tries again.
-        if self.with(|state| Ok(state.file().is_stale()))?
-            && let Err(error) = self.flush()
-        {
-            log::warn!("cannot save the recovered changes of cursors and state yet: {error}");
-        }
-        Ok(())
+    pub(super) fn set_state(&self, state: State) {
+        let mut guard = self.state.lock();
+        let is_node = self.engine.log().acks().are_required();
+        self.is_incomplete.store(is_node && state.is_incomplete(), Ordering::Relaxed);
+        self.may_be_damaged.store(state.has_lost_changes(), Ordering::Relaxed);
+        self.engine.unlogged().set(state.content.has_unlogged());
+        *guard = Ok(state);
     }
 
     /// Lets changes fail instead of waiting for a frozen root, if the store has another disk now.
@@ -619,6 +582,7 @@ impl Journal {
     pub fn follow(&self) -> Result<()> {
         self.with(|state| {
             state.catch_up(&self.engine)?;
+            self.may_be_damaged.store(state.has_lost_changes(), Ordering::Relaxed);
             state.apply_deletions(&self.engine)
         })?;
         if self.is_incomplete() && !self.with(|state| Ok(state.is_incomplete()))? {
@@ -740,7 +704,7 @@ impl Journal {
     }
 
     /// Makes the map and the engine agree on the deleted topics and the expired messages.
-    fn hide_deleted(&self) -> Result<()> {
+    pub(super) fn hide_deleted(&self) -> Result<()> {
         self.with(|state| state.merge_deletions(&self.engine, Deletions::new()))?;
         self.fit_expired()
     }
@@ -848,10 +812,11 @@ impl Journal {
             // First, because a busy writer soon overwrites the frames that belong to an older log.
             let loaded = load_file(engine.disk().as_ref(), &journal_path(engine.root()), ENDLESS);
             refresh()?;
-            let latest =
-                loaded.map_err(with_remedy)?.map(|loaded| loaded.content).unwrap_or_default();
+            let loaded = loaded.map_err(with_remedy)?;
+            let is_whole = loaded.as_ref().is_none_or(|loaded| loaded.remains.is_none());
+            let latest = loaded.map(|loaded| loaded.content).unwrap_or_default();
             // Otherwise the power has failed, and the store was not opened for writing since.
-            if latest.moment.position <= engine.log().appended() {
+            if is_whole && latest.moment.position <= engine.log().appended() {
                 return Ok(latest);
             }
         }
@@ -873,8 +838,8 @@ impl Journal {
             state.content.apply(&mut (SOURCE.to_owned(), Some(source.to_be_bytes().to_vec())));
             let end = engine.log().appended().get();
             state.content.apply(&mut (COPIED.to_owned(), Some(end.to_be_bytes().to_vec())));
-            // These are positions in the log of the other store.
-            for key in [FORGOTTEN_BEFORE, SLAVE_END] {
+            // These are about the files of the other store.
+            for key in [FORGOTTEN_BEFORE, SLAVE_END, DAMAGED] {
                 state.content.apply(&mut (key.to_owned(), None));
             }
             // The other store may have deleted records that no copy has got.
@@ -961,6 +926,14 @@ impl Hold for Journal {
         });
         if is_wanted.unwrap_or(false) {
             self.engine.notifiers().flush.notify_always();
+        }
+    }
+
+    /// The log is about to lose its copies of changes, so the file has to notice their loss.
+    fn expect_deletion(&self, _: Position) {
+        let confirmed = self.with(|state| state.file().confirm());
+        if let Err(error) = confirmed.and_then(|()| self.flush_file()) {
+            log::debug!("cannot record the durable end of the journal: {error}");
         }
     }
 

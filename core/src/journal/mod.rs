@@ -13,7 +13,8 @@
 //! the copies. `format` has the bytes, `content` the map in memory, `file` and `records` the two
 //! places in which it is saved. `state` keeps these in agreement, and `Journal` locks it.
 //! `sizing` decides how long the file is. `image` writes it and `source` reads it in parts.
-//! `notices` tell followers which deleted topics to forget.
+//! `notices` tell followers which deleted topics to forget. A `seal` tells corruption from a torn
+//! end, and `remains` are the frames after it.
 //!
 //! # Lock order
 //!
@@ -28,9 +29,12 @@ mod format;
 mod image;
 mod map;
 mod notices;
+mod opening;
 mod policy;
 mod reading;
 mod records;
+mod remains;
+mod seal;
 mod short;
 mod sizing;
 mod snapshots;
@@ -53,7 +57,9 @@ pub(crate) use map::{IDS, Journal, copied_to, source_of};
 #[cfg(feature = "replication")]
 pub(crate) use notices::decode_notice;
 pub(crate) use policy::POLICY;
-pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};
+pub(crate) use reading::{
+    find_damage, is_intact, read_bytes, read_file, read_remaining_bytes, salvage,
+};
 pub(crate) use sizing::Claim;
 pub(crate) use snapshots::Snapshots;
 pub(crate) use state::{journal_path, needed_capacity};

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use spanlog_engine::base::bytes::read_i64;
+use spanlog_engine::base::bytes::{put, read_i64};
 use spanlog_engine::base::crc::extend_crc;
+use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{Access, Disk, EntryKind, Limits, MAX_WHOLE_FILE_BYTES};
 use spanlog_engine::error::{ErrorKind, Result};
 
@@ -11,11 +12,16 @@ use crate::journal::content::{Content, ENDLESS, Loaded};
 use crate::journal::format::{
     FRAME_HEADER_BYTES, MAX_HALF_BYTES, Moment, UNWRITTEN, header, put_change,
 };
+use crate::journal::records::DAMAGED;
 use crate::journal::source::{Half, Source};
 use crate::journal::values::Values;
 
 /// Length of the reads that look for a further frame.
 const PEEK_BYTES: usize = 16 * FRAME_HEADER_BYTES;
+
+/// The report about a map with the entry [`DAMAGED`].
+pub(super) const LOST_CHANGES: &str =
+    "corruption of the journal has destroyed changes of cursors or state; a repair gives them up";
 
 /// How far a file was read. With it, a reader need not read an unchanged file again.
 #[derive(Debug)]
@@ -65,17 +71,62 @@ pub fn read_bytes(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>> {
     Ok(Some(bytes))
 }
 
+/// Like [`read_bytes`], with zeros in place of unreadable sectors. Fails if none is readable.
+pub fn read_remaining_bytes(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>> {
+    read_bytes(disk, path).or_else(|error| {
+        let Some(mut source) = Source::open(disk, path)? else { return Ok(None) };
+        let len = source.len_bytes();
+        let mut bytes = None;
+        source.visit_readable(0..len, 0, |at, part| {
+            put(bytes.get_or_insert_with(|| vec![0; len as usize]), at as usize, part);
+        })?;
+        bytes.map(Some).ok_or(error)
+    })
+}
+
+/// Describes the durable changes that are corrupt or lost in the file at `path`, if there are any.
+/// The log ends at `end`.
+///
+/// # Errors
+/// As [`read_file`].
+pub fn find_damage(disk: &dyn Disk, path: &Path, end: Position) -> Result<Option<String>> {
+    let Some(loaded) = load_file(disk, path, Moment { position: end, ..ENDLESS })? else {
+        return Ok(None);
+    };
+    if loaded.content.values().get(DAMAGED).is_some() {
+        return Ok(Some(LOST_CHANGES.to_owned()));
+    }
+    let effect = match loaded.remains {
+        Some(_) => "its changes there are lost, unless the log has them",
+        None => "the next opening corrects that",
+    };
+    Ok(loaded.corrupt_at.map(|at| format!("the journal is corrupt at byte {at}: {effect}")))
+}
+
 /// Returns the last values in the file at `path`, or none if it does not exist. It may be open.
 ///
 /// # Errors
 /// `Corrupt` if no half is valid, `Version` if another release wrote it, or any error of the disk.
 pub fn read_file(disk: &dyn Disk, path: &Path) -> Result<Values> {
     let loaded = load_file(disk, path, ENDLESS)?;
-    Ok(loaded.map(|loaded| loaded.content.into_values()).unwrap_or_default())
+    Ok(loaded.map(|loaded| loaded.into_content().into_values()).unwrap_or_default())
 }
 
 /// Like [`Content::load`], for the file at `path`, which may be open or missing.
 pub(super) fn load_file(disk: &dyn Disk, path: &Path, end: Moment) -> Result<Option<Loaded>> {
+    // A read that the writer overtakes sees a seal without the frames before it, but only once.
+    let mut suspect = None;
+    loop {
+        let Some(loaded) = load_once(disk, path, end)? else { return Ok(None) };
+        let found = loaded.corrupt_at.map(|at| (loaded.number, at));
+        if found.is_none() || found == suspect {
+            return Ok(Some(loaded));
+        }
+        suspect = found;
+    }
+}
+
+fn load_once(disk: &dyn Disk, path: &Path, end: Moment) -> Result<Option<Loaded>> {
     let load = |source: Option<Source<'_>>| {
         let Some(mut source) = source else { return Ok(None) };
         Content::load(&mut source, end).map(Some).map_err(|error| error.at(path))
@@ -128,7 +179,7 @@ pub(super) fn older_digest(source: &mut Source<'_>, limits: Limits) -> Result<Op
     let [older, _] = halves[..] else { return Ok(None) };
     match Loaded::of(source, &older, ENDLESS.position, ENDLESS.next) {
         Ok(older) => Ok(Some(digest(older.content.values()))),
-        Err(error) if error.kind() == ErrorKind::Corrupt => Ok(None),
+        Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io) => Ok(None),
         Err(error) => Err(error),
     }
 }

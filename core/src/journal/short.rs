@@ -43,9 +43,13 @@ pub(super) struct Previous {
 }
 
 impl Previous {
-    /// Continues after the first frame of a half.
+    /// Continues after the first frame of a half, or after a seal.
     pub fn at(moment: Moment) -> Self {
         Self { moment, key: String::new() }
+    }
+
+    pub fn moment(&self) -> Moment {
+        self.moment
     }
 
     /// Records a further frame, and the key of its last change.

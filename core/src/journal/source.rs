@@ -6,19 +6,22 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog_engine::base::bytes::{array, read_i16, read_i32};
+use spanlog_engine::base::bytes::{array, read_i16, read_i32, read_i64};
 use spanlog_engine::base::crc::{CHECKSUM_MASK, crc, extend_checksum, extend_crc};
-use spanlog_engine::disk::{Access, Disk, EntryKind, File};
+use spanlog_engine::disk::{Access, Disk, EntryKind, File, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::journal::format::{
     Change, FRAME_HEADER_BYTES, HEADER_BYTES, MAX_HALF_BYTES, Moment, PREFIX_BYTES,
-    decode_frame_header, decode_header,
+    decode_frame_header, decode_header, header,
 };
+use crate::journal::seal::{SEAL, SEAL_BYTES, Seal, parity};
 use crate::journal::short::{SHORT_PREFIX_BYTES, short_frame_bytes};
 
 /// Length of the header of a half, and of the length and the checksum of its first frame.
 const HEAD_BYTES: usize = HEADER_BYTES + PREFIX_BYTES;
+
+const SECTOR_BYTES: usize = 512;
 
 /// One of the two parts of a file, whatever it contains.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +35,12 @@ pub(super) struct Area {
 }
 
 impl Area {
+    /// Returns the area as if it had the intact header of the half with this number.
+    pub fn with_number(mut self, number: i64) -> Self {
+        self.head[..HEADER_BYTES].copy_from_slice(&header(number));
+        Self { header_crc: crc(&header(number)), ..self }
+    }
+
     /// Returns the offset of the first frame.
     pub fn first_frame(&self) -> u64 {
         self.start + HEADER_BYTES as u64
@@ -55,6 +64,7 @@ pub(super) enum LaterFrame {
     Long(Frame),
     /// The bytes after its checksum. They need the previous frame.
     Short(Vec<u8>),
+    Seal(Seal),
 }
 
 /// A half of a file whose first frame is valid.
@@ -70,8 +80,12 @@ pub(super) fn invalid_change(at: u64) -> Error {
     Error::new(ErrorKind::Corrupt, "invalid change in the journal").with_offset(at)
 }
 
+fn may_be_bad_sector(error: &Error) -> bool {
+    error.kind() == ErrorKind::Io && !is_out_of_resources(error)
+}
+
 /// The bytes of a file.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Source<'a> {
     /// `None` if the window has all bytes.
     file: Option<Arc<dyn File>>,
@@ -81,6 +95,10 @@ pub(super) struct Source<'a> {
     window_start: u64,
     /// Minimum length of a read.
     part_bytes: usize,
+    /// The offsets and the right values of the bytes that had a flipped bit.
+    corrections: Vec<(u64, u8)>,
+    /// The offset of the first sector that was found unreadable.
+    pub bad_sector: Option<u64>,
 }
 
 impl<'a> Source<'a> {
@@ -92,19 +110,28 @@ impl<'a> Source<'a> {
             Ok(Some(stat)) if stat.kind == EntryKind::File && lengths.contains(&stat.len) => {
                 Ok(Some(Self::of_file(disk.open(path, Access::Read)?, part_bytes)))
             }
+            Ok(Some(stat)) if stat.kind == EntryKind::File && stat.len < *lengths.start() => {
+                match disk.read(path) {
+                    // Most sectors are not needed.
+                    Err(error) if may_be_bad_sector(&error) => {
+                        Ok(Some(Self::of_file(disk.open(path, Access::Read)?, part_bytes)))
+                    }
+                    read => Ok(read?.map(Self::of_bytes)),
+                }
+            }
             _ => Ok(disk.read(path)?.map(Self::of_bytes)),
         }
     }
 
     pub fn of_file(file: Arc<dyn File>, part_bytes: usize) -> Self {
         let len_bytes = file.len_bytes();
-        Self { file: Some(file), len_bytes, window: Cow::default(), window_start: 0, part_bytes }
+        Self { file: Some(file), len_bytes, part_bytes, ..Self::default() }
     }
 
     pub fn of_bytes(bytes: impl Into<Cow<'a, [u8]>>) -> Self {
         let window = bytes.into();
         let len = window.len();
-        Self { file: None, len_bytes: len as u64, window, window_start: 0, part_bytes: len.max(1) }
+        Self { len_bytes: len as u64, window, part_bytes: len.max(1), ..Self::default() }
     }
 
     pub fn len_bytes(&self) -> u64 {
@@ -119,15 +146,104 @@ impl<'a> Source<'a> {
             let window = self.window.to_mut();
             window.resize((self.len_bytes - at).min(len.max(self.part_bytes) as u64) as usize, 0);
             self.window_start = at;
-            file.read_at(at, window).inspect_err(|_| self.window = Cow::default())?;
+            let mut read = file.read_at(at, window);
+            if read.as_ref().is_err_and(may_be_bad_sector) && len < window.len() {
+                // Each read of a bad sector can take seconds, so later ones stay short too.
+                self.part_bytes = SECTOR_BYTES;
+                window.truncate(len);
+                read = file.read_at(at, window);
+            }
+            read.inspect_err(|_| self.window = Cow::default())?;
+            for (offset, byte) in self.corrections.clone() {
+                self.set_byte(offset, byte);
+            }
         }
         Ok(&self.window[(at - self.window_start) as usize..][..len])
     }
 
+    fn set_byte(&mut self, at: u64, byte: u8) {
+        let index = at.checked_sub(self.window_start);
+        if let Some(old) = index.and_then(|index| self.window.to_mut().get_mut(index as usize)) {
+            *old = byte;
+        }
+    }
+
+    /// Calls `visit` with the offset and the bytes of each part of a range. Unreadable sectors are
+    /// left out. Each part also has the first `overlap` bytes of the next one.
+    pub fn visit_readable(
+        &mut self,
+        range: Range<u64>,
+        overlap: usize,
+        mut visit: impl FnMut(u64, &[u8]),
+    ) -> Result<()> {
+        let mut at = range.start;
+        while at < range.end {
+            let step = self.part_bytes;
+            let end = (at + 1).next_multiple_of(step as u64);
+            match self.get(at, (range.end.min(end + overlap as u64) - at) as usize) {
+                Ok(bytes) => visit(at, bytes),
+                Err(error) if !may_be_bad_sector(&error) => return Err(error),
+                Err(_) if step > SECTOR_BYTES => {
+                    self.part_bytes = SECTOR_BYTES;
+                    continue;
+                }
+                Err(_) => self.bad_sector = self.bad_sector.or(Some(at)),
+            }
+            at = end;
+        }
+        Ok(())
+    }
+
+    /// Returns the seals in an area from an offset on, including those of earlier halves.
+    pub fn seals(&mut self, area: &Area, from: u64) -> Result<Vec<Seal>> {
+        let mut seals = Vec::new();
+        self.visit_readable(from..area.end, SEAL_BYTES - 1, |at, bytes| {
+            // Much faster than a look at each byte.
+            let chunks = bytes.chunks(SECTOR_BYTES).enumerate();
+            for (number, chunk) in chunks.filter(|(_, chunk)| chunk.contains(&SEAL)) {
+                let start = number * SECTOR_BYTES;
+                for index in (start..start + chunk.len()).filter(|&index| bytes[index] == SEAL) {
+                    seals.extend(Seal::decode(&bytes[index..], at + index as u64));
+                }
+            }
+        })?;
+        if self.file.is_some() {
+            // Another process may be writing. What is read from now on is not older than the seals.
+            self.window.to_mut().clear();
+        }
+        Ok(seals)
+    }
+
+    /// Flips the bit at which the parity of `seal` points, if `is_valid` accepts the result.
+    pub fn correct(
+        &mut self,
+        seal: &Seal,
+        is_valid: impl FnOnce(&mut Self) -> Result<bool>,
+    ) -> Result<bool> {
+        let Range { start, end } = seal.covered();
+        let bytes = match self.get(start, (end - start) as usize) {
+            Err(error) if may_be_bad_sector(&error) => return Ok(false),
+            read => read?,
+        };
+        let bit = parity(bytes) ^ seal.parity;
+        let Some(&old) = bytes.get(bit as usize / 8) else { return Ok(false) };
+        let at = start + u64::from(bit / 8);
+        let new = old ^ (1 << (bit % 8));
+        self.corrections.push((at, new));
+        self.set_byte(at, new);
+        if is_valid(self)? {
+            return Ok(true);
+        }
+        self.corrections.pop();
+        self.set_byte(at, old);
+        Ok(false)
+    }
+
     /// Returns the CRC of a range that follows bytes with the CRC `before`.
-    pub fn crc(&mut self, mut before: u32, range: Range<u64>) -> Result<u32> {
-        for at in range.clone().step_by(self.part_bytes) {
-            let len = (range.end - at).min(self.part_bytes as u64);
+    fn crc(&mut self, mut before: u32, range: Range<u64>) -> Result<u32> {
+        let step = self.part_bytes;
+        for at in range.clone().step_by(step) {
+            let len = (range.end - at).min(step as u64);
             before = extend_crc(before, self.get(at, len as usize)?);
         }
         Ok(before)
@@ -168,9 +284,9 @@ impl<'a> Source<'a> {
     /// Returns true if another process has begun to overwrite an area since it was found.
     pub fn is_reused(&self, area: &Area) -> Result<bool> {
         let Some(file) = &self.file else { return Ok(false) };
-        let mut head = [0; HEAD_BYTES];
-        file.read_at(area.start, &mut head)?;
-        Ok(head != area.head)
+        let mut again = Self::of_file(Arc::clone(file), HEAD_BYTES);
+        again.corrections.clone_from(&self.corrections);
+        Ok(again.get(area.start, HEAD_BYTES)? != area.head)
     }
 
     /// Returns the end of the frame at an offset, unless its length is invalid.
@@ -180,16 +296,23 @@ impl<'a> Source<'a> {
             return Ok(None);
         }
         let prefix = self.get(at, PREFIX_BYTES)?;
-        if let Some(len) = short_frame_bytes(prefix[0]) {
+        let fixed = if prefix[0] == SEAL { Some(SEAL_BYTES) } else { short_frame_bytes(prefix[0]) };
+        if let Some(len) = fixed {
             return Ok(Some(at + len as u64).filter(|end| *end <= area.end));
         }
         let len = read_i32(prefix, 0).and_then(|len| u64::try_from(len).ok());
         Ok(len.map(|len| payload + len).filter(|end| *end <= area.end))
     }
 
-    /// Returns the frame of either form at an offset, if it is valid, and its end.
+    /// Returns the frame of any form at an offset, if it is valid, and its end.
     pub fn later_frame(&mut self, area: &Area, at: u64) -> Result<Option<(LaterFrame, u64)>> {
         let Some(end) = self.frame_end(area, at)? else { return Ok(None) };
+        if end - at == SEAL_BYTES as u64
+            && let Some(seal) = Seal::decode(self.get(at, SEAL_BYTES)?, at)
+        {
+            let is_current = read_i64(&area.head, 8) == Some(seal.number);
+            return Ok(is_current.then_some((LaterFrame::Seal(seal), end)));
+        }
         let Some(len) =
             short_frame_bytes(self.get(at, 1)?[0]).filter(|&len| at + len as u64 == end)
         else {

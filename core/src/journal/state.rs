@@ -24,8 +24,9 @@ use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, EVERYTHING, Moment};
 use crate::journal::reading::{Seen, load_file};
 use crate::journal::records::{
-    INCOMPLETE, Incoming, Outgoing, SNAPSHOT, gap, keeps_snapshots, next_offset,
+    DAMAGED, INCOMPLETE, Incoming, Outgoing, SNAPSHOT, gap, keeps_snapshots, next_offset,
 };
+use crate::journal::remains::Remains;
 use crate::journal::topics::{
     EXPIRED, Unpublished, decode_expirations, expiration, fit_expirations,
 };
@@ -64,19 +65,22 @@ pub(super) struct State {
     saved_segment: u64,
     /// In a store opened read-only: how far the file was read.
     seen: Option<Seen>,
+    /// The frames that wait for [`State::fill_gap`].
+    remains: Option<Remains>,
 }
 
 impl State {
-    pub fn open(engine: &Engine) -> Result<Self> {
+    /// Loads the map as it was when the log ended at `end`.
+    pub fn open(engine: &Engine, end: Moment) -> Result<Self> {
         if engine.options().read_only {
             return Ok(Self::default());
         }
-        let (mut file, content) =
-            JournalFile::open(engine.disk(), &journal_path(engine.root()), end_of_log(engine))?;
+        let (mut file, content, remains) =
+            JournalFile::open(engine.disk(), &journal_path(engine.root()), end)?;
         file.sizing.capacity = engine.policy().capacity;
         file.directories = Arc::downgrade(engine.directories());
         let incoming = Incoming::at(content.moment.next);
-        Ok(Self { content, file: Some(file), incoming, ..Self::default() })
+        Ok(Self { content, file: Some(file), incoming, remains, ..Self::default() })
     }
 
     pub fn file(&mut self) -> &mut JournalFile {
@@ -91,6 +95,52 @@ impl State {
     /// Returns true if the map in memory lacks changes.
     pub fn is_incomplete(&self) -> bool {
         self.content.values().get(INCOMPLETE).is_some()
+    }
+
+    /// Returns true if the map has lost durable changes, and no repair has given them up.
+    pub fn has_lost_changes(&self) -> bool {
+        self.content.values().get(DAMAGED).is_some()
+    }
+
+    /// Gets the changes of corrupt frames from the log, and applies them and the later frames in
+    /// their original order. Marks the map if the log lacks any.
+    pub fn fill_gap(&mut self, engine: &Engine) -> Result<()> {
+        let Some(remains) = self.remains.take() else { return Ok(()) };
+        let content = &mut self.content;
+        let mut next = remains.frames.last().map_or(content.moment, |(moment, _)| *moment).next;
+        let mut frames = remains.frames.into_iter().peekable();
+        let mut apply = |mut changes: Vec<Change>| {
+            changes.iter_mut().for_each(|change| content.apply(change));
+        };
+        // Known after the first group that is missing, or that follows the corrupt frames.
+        let mut is_filled = None;
+        self.incoming.read(engine, |group, end| {
+            while let Some((_, changes)) = frames.next_if(|(moment, _)| moment.next < end) {
+                apply(changes);
+            }
+            next = next.max(end);
+            let Some(changes) = group else {
+                is_filled.get_or_insert(false);
+                return apply(gap(engine));
+            };
+            if changes.iter().any(|(key, _)| key == EVERYTHING) {
+                is_filled = None;
+            }
+            if remains.next < end {
+                is_filled.get_or_insert(true);
+            }
+            apply(changes);
+        })?;
+        frames.for_each(|(_, changes)| apply(changes));
+        if is_filled != Some(true) {
+            apply(gap(engine));
+            apply(vec![(DAMAGED.to_owned(), Some(Vec::new()))]);
+        }
+        next = next.min(end_of_log(engine).next);
+        self.content.moment = Moment { next, ..self.now(engine) };
+        self.content.set_all_unlogged();
+        self.incoming = Incoming::at(next);
+        Ok(())
     }
 
     /// Continues at `moment` with a map that neither the file nor the log has.
@@ -410,9 +460,12 @@ impl State {
         *self = Self::default();
         let loaded = load_file(disk, &path, end)?;
         let seen = loaded.as_ref().map(|loaded| Seen::of(loaded, end));
-        let content = loaded.map(|loaded| loaded.content).unwrap_or_default();
-        *self = Self { incoming: Incoming::at(content.moment.next), content, ..Self::default() };
+        let (content, remains) =
+            loaded.map(|loaded| (loaded.content, loaded.remains)).unwrap_or_default();
+        let incoming = Incoming::at(content.moment.next);
+        *self = Self { content, incoming, remains, ..Self::default() };
         self.check_none_offline(engine)?;
+        self.fill_gap(engine)?;
         self.catch_up(engine)?;
         self.seen = seen;
         Ok(())
@@ -420,7 +473,7 @@ impl State {
 }
 
 /// Returns the end of the log, or no end if it may be offline.
-fn end_of_log(engine: &Engine) -> Moment {
+pub(super) fn end_of_log(engine: &Engine) -> Moment {
     if engine.log().status().is(LogState::EndMissing) {
         return ENDLESS;
     }

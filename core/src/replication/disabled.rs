@@ -85,6 +85,10 @@ impl Replica {
         false
     }
 
+    pub fn reaches_leader(_: &Options) -> bool {
+        false
+    }
+
     pub fn is_replicated(&self) -> bool {
         false
     }

@@ -42,6 +42,14 @@ impl Replica {
         Network::new(options).map(Some)
     }
 
+    /// Returns true if the node that the option `leader` names answers as a leader.
+    pub fn reaches_leader(options: &Options) -> bool {
+        let Some(address) = options.source() else { return false };
+        Network::new(options)
+            .and_then(|network| Peer::connect(&network, &address)?.status())
+            .is_ok()
+    }
+
     /// Creates the replica without reading anything. `set_fenced` fences the log or lifts its
     /// fence, and stops or starts whatever appends in the background.
     pub fn new(

@@ -70,7 +70,29 @@ impl LocalStore {
         root: &Path,
         options: &Options,
     ) -> Result<Self> {
-        let options = &with_implied(options, can_refetch(disk.as_ref(), root, options))?;
+        let can_refetch = can_refetch(disk.as_ref(), root, options);
+        if can_refetch && options.group.is_none() {
+            // Without its leader, a standby may have the only copy of the records after the damage.
+            match Self::open_with(disk, clock, root, &with_implied(options, false)?) {
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline)
+                        && Replica::reaches_leader(options) =>
+                {
+                    log::warn!("the leader has to replace what is damaged: {error}");
+                }
+                outcome => return outcome,
+            }
+        }
+        Self::open_with(disk, clock, root, &with_implied(options, can_refetch)?)
+    }
+
+    /// Requires: the options have the values that replication implies.
+    fn open_with(
+        disk: &Arc<dyn Disk>,
+        clock: &Arc<Clock>,
+        root: &Path,
+        options: &Options,
+    ) -> Result<Self> {
         let (mut store, rewind) = Self::recover_and_connect(disk, clock, root, options, None)?;
         if rewind.is_some() {
             store.close()?;
@@ -121,6 +143,9 @@ impl LocalStore {
         if is_member {
             replace_lost_watermark(disk.as_ref(), root)?;
         }
+        let replaces_journal = is_member
+            || options.replicates() && options.on_damage == OnDamage::Truncate
+            || options.on_damage == OnDamage::Refuse && can_refetch(disk.as_ref(), root, options);
         let load = |engine: &Arc<Engine>| {
             if options.replicates() && !options.allow_offline {
                 check_present(&engine.directories().all(), "replication needs the whole log")?;
@@ -128,7 +153,7 @@ impl LocalStore {
             if options.replicates() {
                 finish_backfill(engine)?;
             }
-            let journal = Journal::open(engine, options, is_member)?;
+            let journal = Journal::open(engine, options, replaces_journal)?;
             let cursors = SavedCursors::recover(engine, &journal)?;
             Ok((journal, cursors))
         };
@@ -265,7 +290,9 @@ impl LocalStore {
                 })
             }
             Task::Probe => probe_step(engine),
-            Task::Clean => self.with_expiry(clean_step(Arc::clone(&self.cleaner))),
+            Task::Clean => {
+                self.with_reload(self.with_expiry(clean_step(Arc::clone(&self.cleaner))))
+            }
             Task::Prepare => prepare_step(engine),
             Task::Deliver => {
                 let cleaner = Arc::clone(&self.cleaner);

@@ -134,6 +134,7 @@ impl LocalStore {
             refused: self.engine.log().status().missing_end().map(str::to_owned).or(refused),
             unfreed: self.cleaner.describe_unfreed(),
             poisoned: self.poisoned(),
+            journal_damage: self.journal.damage(),
         })
     }
 

@@ -66,6 +66,26 @@ impl LocalStore {
         self.journal.read(|values| table::scan(values, prefix, after, max_entries, clock.now_ms()))
     }
 
+    /// Extends the step that cleans, so that it first loads a journal that was unreadable. Nothing
+    /// is deleted without that, so no other work waits while a bad sector is read.
+    pub(super) fn with_reload(&self, mut clean: Step) -> Step {
+        let journal = Arc::clone(&self.journal);
+        let ids = Arc::clone(&self.ids);
+        let limited = Arc::clone(&self.limited);
+        let cursors = Arc::clone(&self.cursors);
+        Box::new(move |now_ms| {
+            if journal.load_again() {
+                ids.reset();
+                limited.reload();
+                // Last, because they keep all segments until then.
+                if let Err(error) = cursors.reload().and_then(|()| cursors.truncate()) {
+                    log::warn!("cannot load the cursors: {error}");
+                }
+            }
+            clean(now_ms)
+        })
+    }
+
     /// Extends the step that cleans, so that it also removes expired entries. They are invisible
     /// already, so nothing wakes it for them.
     pub(super) fn with_expiry(&self, mut clean: Step) -> Step {

@@ -20,7 +20,7 @@ use spanlog_engine::recovery::Survey;
 use crate::cursor::{CursorState, decode_cursors};
 use crate::delay::ParkedSet;
 use crate::finding::{Finding, FindingKind};
-use crate::journal::{is_intact, read_bytes, read_file};
+use crate::journal::{find_damage, is_intact, read_bytes, read_file, read_remaining_bytes};
 use crate::replication::read_membership;
 
 /// The end of the log, and the position and the store time of its last record.
@@ -55,7 +55,7 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Watermarks => return watermarks(survey, log.end),
         FileKind::OffsetTable => return offset_table(survey, log.end),
         FileKind::Checkpoint => return checkpoint(path, survey, log),
-        FileKind::Journal => return journal(path, survey),
+        FileKind::Journal => return journal(path, survey, log.end),
         FileKind::Floors => return floors(path, survey),
         FileKind::Parked => return parked(path, survey),
         FileKind::Registry => drop(read_registry(disk, &survey.root)?),
@@ -142,7 +142,13 @@ fn unusable(file: &StoreFile, path: &Path, survey: &Survey, error: Error) -> Res
         FileKind::Replication => FindingKind::Replication,
         _ => FindingKind::File,
     };
-    let is_salvaged = matches!(file.kind, FileKind::Registry | FileKind::Journal) && !is_unreadable;
+    let is_salvaged = match file.kind {
+        FileKind::Registry => !is_unreadable,
+        FileKind::Journal => {
+            !is_unreadable || read_remaining_bytes(survey.disk.as_ref(), path).is_ok()
+        }
+        _ => false,
+    };
     // A file of another user or of a later release is not corrupt.
     let is_corrupt = !is_denied(&error) && error.kind() != ErrorKind::Version;
     // Without its policy a store deletes nothing. The remedy says that the options must be set.
@@ -267,8 +273,11 @@ fn checkpoint(path: &Path, survey: &Survey, log: LogEnd) -> Result<Vec<Finding>>
 }
 
 /// Checks the journal and, in a closed store, that no cursor is past the end of its queue.
-fn journal(path: &Path, survey: &Survey) -> Result<Vec<Finding>> {
+fn journal(path: &Path, survey: &Survey, end: Position) -> Result<Vec<Finding>> {
     let disk = survey.disk.as_ref();
+    if let Some(text) = find_damage(disk, path, end)? {
+        return Ok(vec![Finding::new(FindingKind::Journal, path, text)]);
+    }
     let cursors = decode_cursors(&read_file(disk, path)?).map_err(|error| error.at(path))?;
     if !survey.clean {
         return Ok(Vec::new());

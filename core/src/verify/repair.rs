@@ -25,7 +25,7 @@ use spanlog_engine::recovery::Survey;
 use crate::cursor::decode_value;
 use crate::finding::{Finding, FindingKind};
 use crate::handle::Store;
-use crate::journal::{CURSORS, read_bytes, repair_file};
+use crate::journal::{CURSORS, read_remaining_bytes, repair_file};
 use crate::options::Options;
 use crate::verify::verification::Verification;
 
@@ -319,6 +319,9 @@ impl RepairPlan {
             store.close()?;
         }
         let store = open(options)?;
+        if self.actions.iter().any(|action| matches!(action, RepairAction::RepairJournal { .. })) {
+            store.local()?.journal.give_up_lost_changes()?;
+        }
         saved.extend(store.recovery().salvaged_path.clone());
         store.close()?;
         Ok(saved)
@@ -405,7 +408,7 @@ impl RepairPlan {
 
     fn repair_journal(&self, path: &Path) -> Result<Option<PathBuf>> {
         let disk = self.survey.disk.as_ref();
-        let Some(bytes) = read_bytes(disk, path)? else { return Ok(None) };
+        let Some(bytes) = read_remaining_bytes(disk, path)? else { return Ok(None) };
         let dir = self.survey.saved_dir();
         let saved = save_file(disk, &self.survey.snapshot, JOURNAL, &bytes, &dir)?;
         let is_valid = |key: &str, value: &[u8]| {

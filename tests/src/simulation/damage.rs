@@ -254,8 +254,39 @@ pub fn spoil_file(world: &mut World) -> Checked {
         1 => world.shut_down(kills).and_then(|_| protect_queue_file(world)),
         // After a kill, corrupt bytes can look like a torn write.
         2 | 3 => corrupt_record(world),
+        4 if kills => flip_in_journal(world),
         _ => corrupt_root_file(world),
     }
+}
+
+/// Flips a bit of the journal after a flush and a crash. That must lose nothing.
+fn flip_in_journal(world: &mut World) -> Checked {
+    world.end_faults();
+    if world.may_fail() {
+        world.close()?;
+        world.open()?;
+    }
+    world.owner().flush()?;
+    world.shut_down(true)?;
+    let path = world.root.join(".spanlog/journal");
+    let bytes = world.mem.read(&path)?.unwrap_or_default();
+    // A seal begins with 0x7F and the number of its half (`FORMAT.md`, the journal).
+    let starts = [0, bytes.len() / 2].into_iter().filter(|&at| bytes[at..].starts_with(b"SPLJ"));
+    if let Some(start) = starts.max_by_key(|&at| &bytes[at + 8..at + 16]) {
+        let seal = [&[0x7F], &bytes[start + 8..start + 16]].concat();
+        let half = &bytes[start..start + bytes.len() / 2];
+        let seals = (0..half.len().min(1 << 16)).filter(|&at| half[at..].starts_with(&seal));
+        // The last one may be far after the frames, or be followed by unflushed ones.
+        if let Some(end) = seals.rev().take(2).last() {
+            let at = start + world.rng.usize(..end);
+            world.note(format!("byte {at} of the journal changes"));
+            world.mem.flip(&path, at as u64, 1 << world.rng.u8(..8))?;
+        }
+    }
+    world.open()?;
+    let damage = world.owner().inspect()?.journal_damage;
+    ensure!(Damage, damage.is_none(), "a flipped bit was not corrected: {damage:?}");
+    Ok(())
 }
 
 /// Closes the store cleanly. In half of the cases, opens it again, so that it runs during the next

@@ -86,6 +86,7 @@ fn check_disks(world: &World, inspection: &Inspection) -> Checked {
 #[must_use]
 pub fn alarm(inspection: &Inspection) -> Option<String> {
     let mut reasons = vec![inspection.poisoned.clone(), inspection.refused.clone()];
+    reasons.push(inspection.journal_damage.clone());
     for disk in inspection.directories.iter().chain([&inspection.root_disk]) {
         reasons.extend([disk.offline.clone(), disk.recent_error.clone()]);
     }

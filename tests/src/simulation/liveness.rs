@@ -90,9 +90,9 @@ pub fn check_recovery(world: &mut World) -> Checked {
     if let Err(error) = read_state(world.owner()) {
         let journal = world.root.join(".spanlog/journal");
         ensure!(Liveness, world.had_bad_sector(&journal), "no state: {error:?}");
-        world.excuse("unreadable-journal-needs-reopening");
-        world.close()?;
-        world.open()?;
+        ensure!(Health, world.owner().inspect()?.journal_damage.is_some(), "no alarm: {error:?}");
+        Liveness.require("clean", world.owner().run(Task::Clean))?;
+        Liveness.require("read the state", read_state(world.owner()))?;
     }
     world.past_faults.retain(|fault| fault.is_of_clock());
     Health.require("inspect", health::check_health(world, &[]))

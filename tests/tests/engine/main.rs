@@ -19,6 +19,7 @@ mod golden;
 mod handles;
 mod health;
 mod ids;
+mod journal_damage;
 mod journal_size;
 mod known_faults;
 mod left_behind;

@@ -257,9 +257,8 @@ impl Survey {
         }
         let Some(next) = next else { return Ok(true) };
         if self.watermarks.is_some() {
-            // A node gets what it has not acknowledged from its leader again.
-            let is_replaceable = self.acknowledged.is_some_and(|end| end <= at);
-            return Ok(is_replaceable || may_lack_write(&self.snapshot, at..next)?);
+            // Also in a node: it may have acknowledged more than it has saved.
+            return may_lack_write(&self.snapshot, at..next);
         }
         if at.get() < self.rocketmq.queue_position.unsigned_abs() {
             // RocketMQ 5.5 and later saves how far all queues were durable, and never reads before

@@ -20,6 +20,7 @@ use spanlog_tests::small_store::{
 };
 
 use super::{abandon, active_directory, copy, has_alarm, open_backup, trim_all, with_id};
+use crate::journal_damage::{JOURNAL, KEYS, Log, killed, offset_of};
 use crate::losses::{all_numbers, lost_disk_after_a_repair};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -41,18 +42,24 @@ fn store_with_unused_offsets(disk: &Arc<MemDisk>) -> Store {
 }
 
 #[test]
-fn the_state_returns_with_the_sector_of_its_journal() {
-    let mem = Arc::new(MemDisk::new());
-    let store = open(&mem, options()).unwrap();
-    store.set_state("vote", Some(b"1")).unwrap();
-    store.close().unwrap();
-    let disk = Arc::new(FaultDisk::new(mem));
-    let bad_sector = Some((Path::new(ROOT).join(".spanlog/journal"), 0));
-    disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
-    let store = open(&disk, options()).unwrap();
-    disk.set_conditions(Conditions::default());
-    store.run(Task::Probe).unwrap();
-    known_fault("unreadable-journal-needs-reopening", store.scan_state("", None, 1).is_ok());
+fn zeros_in_the_last_sector_of_a_journal_are_reported() {
+    let disk = killed(Log::Empty);
+    disk.corrupt(JOURNAL.as_ref(), offset_of(&disk, KEYS - 1) / 512 * 512, &[0; 1024]).unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    known_fault("last-flush-passes-for-torn", has_alarm(&store));
+}
+
+#[test]
+fn a_corrupt_sector_in_the_only_image_of_a_journal_costs_only_its_entries() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, bare_options()).unwrap();
+    store.set_state("first", Some(&[7; 2000])).unwrap();
+    store.set_state("second", Some(b"1")).unwrap();
+    let disk = Arc::new(disk.kill());
+    disk.corrupt(JOURNAL.as_ref(), 512, &[0; 512]).unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    assert!(has_alarm(&store));
+    known_fault("bad-journal-needs-a-repair", store.state("second").is_ok());
 }
 
 #[test]

@@ -19,7 +19,7 @@ use spanlog_tests::small_store::{
 
 use super::{
     HANG_TIMEOUT, Machine, assignment, elect, follow, group, lead, pair, report, start_write,
-    suspend, trio, wait_for, wait_for_copy, wait_for_state,
+    suspend, trio, wait_for, wait_for_copy, wait_for_followers, wait_for_state,
 };
 use crate::moments::Moment;
 
@@ -571,4 +571,63 @@ fn promoted_standby_does_not_truncate_corrupt_records() {
     drop(standby);
     flip(&second, receipt.position);
     assert_eq!(second.try_open().unwrap_err().kind(), ErrorKind::Corrupt);
+}
+
+/// The clock of the standby stands still, so the power fails before its next checkpoint.
+#[test]
+fn a_crashed_standby_truncates_at_a_corrupt_record_only_if_its_leader_answers() {
+    let [first, second] = pair().map(|machine| machine.with(&[("segment_size", "1MiB")]));
+    let leader = first.with(&[("min_followers", "1")]).open();
+    let options = second.options.clone().checkpoint_bytes(1 << 20);
+    let standby = Store::open_on(second.disk.clone(), fixed_clock(), ROOT, options).unwrap();
+    wait_for_followers(&leader, 1);
+    append(&leader, 0..5);
+    let corrupt = try_append(&leader, 5).unwrap().position;
+    append(&leader, 6..10);
+    let crashed = [(); 2].map(|()| second.with_disk(second.disk.crash(&mut || false)));
+    drop(standby);
+    crashed.iter().for_each(|machine| flip(machine, corrupt));
+    let healed = crashed[0].open();
+    wait_for(&healed, |_| survivors(&healed).numbers.len() == 10);
+    drop((healed, leader));
+
+    assert_eq!(crashed[1].try_open().unwrap_err().kind(), ErrorKind::Corrupt);
+    let alone = Machine::new(&[("segment_size", "1MiB")]).with_disk(crashed[1].disk.kill());
+    assert_eq!(alone.try_open().unwrap_err().kind(), ErrorKind::Corrupt);
+    // As the error of a repair advises.
+    alone.disk.lose(&Path::new(ROOT).join(".spanlog/replication"));
+    let mut verification =
+        Verification::on(alone.disk.clone(), fixed_clock(), ROOT, &alone.options).unwrap();
+    verification.run().unwrap();
+    RepairPlan::of(&verification).unwrap().apply().unwrap();
+    let store = alone.open();
+    store.promote(true).unwrap();
+    assert_eq!(survivors(&store).numbers.len(), 9);
+}
+
+#[test]
+fn a_member_gets_the_changes_of_a_corrupt_sector_of_its_journal_again() {
+    let machines = group::<2>();
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&follower]);
+    for key in ["first key", "second key", "third key"] {
+        leader.set_state(key, Some(b"1")).unwrap();
+        wait_for(&follower, |_| follower.state(key).unwrap().is_some());
+        follower.flush().unwrap();
+    }
+    move_on(&leader);
+    let start = leader.watermarks().unwrap().start;
+    append(&leader, 50..51);
+    wait_for(&follower, |_| follower.watermarks().unwrap().start == start);
+    let killed = machines[1].with_disk(machines[1].disk.kill());
+    drop(follower);
+    let path = Path::new(ROOT).join(".spanlog/journal");
+    let bytes = killed.disk.read(&path).unwrap().unwrap();
+    let at = bytes.windows(10).position(|window| window == b"second key").unwrap();
+    killed.disk.corrupt(&path, at as u64, &[0; 10]).unwrap();
+    let follower = killed.open();
+    elect(&leader, 1, &[&follower]);
+    wait_for(&follower, |report| report.can_lead);
+    assert!(follower.state("second key").unwrap().is_some());
+    assert_eq!(follower.inspect().unwrap().journal_damage, None);
 }

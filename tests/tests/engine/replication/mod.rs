@@ -4,7 +4,6 @@
 mod forgotten;
 mod healing;
 mod journal;
-mod known_faults;
 mod link;
 mod lost_files;
 mod policy;

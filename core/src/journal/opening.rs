@@ -1,0 +1,147 @@
+//! Opens a [`Journal`], and deals with a file that is corrupt or unreadable (decision 120).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use spanlog_engine::Engine;
+use spanlog_engine::disk::{is_denied, is_out_of_resources};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::files::{discard, is_unreadable, with_remedy};
+use spanlog_engine::log::LogState;
+
+use crate::journal::format::Moment;
+use crate::journal::map::Journal;
+use crate::journal::reading::{LOST_CHANGES, find_damage};
+use crate::journal::records::DAMAGED;
+use crate::journal::state::{State, end_of_log, journal_path};
+use crate::options::Options;
+
+impl Journal {
+    /// Opens the journal, and makes it agree with the log. If its file is bad, the store can still
+    /// be opened. The calls of the journal then fail, unless the store `can_refetch` the map from
+    /// another node. Requires: nothing was appended yet.
+    pub fn open(engine: &Arc<Engine>, options: &Options, can_refetch: bool) -> Result<Arc<Self>> {
+        let path = journal_path(engine.root());
+        let create = |error| {
+            let journal = Arc::new(Self::new(engine, options, error));
+            engine.unlogged().connect(Arc::<Self>::downgrade(&journal));
+            journal
+        };
+        let state = match State::open(engine, end_of_log(engine)) {
+            Err(error)
+                if error.kind() == ErrorKind::Corrupt
+                    || is_unreadable(engine.disk().as_ref(), &path) =>
+            {
+                let error = with_remedy(error);
+                log::warn!("cannot load the cursors and the state: {error}");
+                if !can_refetch {
+                    return Ok(create(error));
+                }
+                // The log or the leader has them.
+                discard(engine.disk().as_ref(), &path)?;
+                State::open(engine, end_of_log(engine))?
+            }
+            other => other?,
+        };
+        let journal = create(Error::new(ErrorKind::Closed, "the journal is not open yet"));
+        if engine.options().read_only {
+            journal.set_state(state);
+        } else {
+            journal.recover(state)?;
+        }
+        Ok(journal)
+    }
+
+    fn recover(&self, mut state: State) -> Result<()> {
+        let engine = &self.engine;
+        let is_ahead = state.file().is_stale();
+        state.check_none_offline(engine)?;
+        let is_bridged = state.incoming.is_before_bridge(engine)?;
+        if state.file().is_damaged {
+            state.file().set_stale();
+        }
+        state.fill_gap(engine)?;
+        state.catch_up(engine)?;
+        if state.has_lost_changes() {
+            log::error!("{LOST_CHANGES}: {}", journal_path(engine.root()).display());
+        }
+        self.set_state(state);
+        if !engine.log().status().is(LogState::EndMissing) {
+            if is_bridged {
+                // When those records return, they must not undo later changes.
+                return self.abandon_end();
+            }
+            self.hide_deleted()?;
+        }
+        // Before appends make the frames look valid that were ignored.
+        if is_ahead || self.with(|state| Ok(state.needs_flush))? {
+            return self.flush();
+        }
+        // Changes that only the log has would be lost with its disk. After a failure, the step
+        // tries again.
+        if self.with(|state| Ok(state.file().is_stale()))?
+            && let Err(error) = self.flush()
+        {
+            log::warn!("cannot save the recovered changes of cursors and state yet: {error}");
+        }
+        Ok(())
+    }
+
+    /// Loads a file that was unreadable when the store was opened. Returns true if the journal has
+    /// become usable. Requires: no other thread calls this, or closes the journal.
+    pub fn load_again(&self) -> bool {
+        if !self.may_be_damaged.load(Ordering::Relaxed)
+            || !self.with(|_| Ok(())).is_err_and(|error| error.kind() == ErrorKind::Io)
+            || self.is_followed()
+            // The log may have later changes there.
+            || !self.engine.directories().drives().offline().is_empty()
+        {
+            return false;
+        }
+        if let Err(error) = self.try_load_again() {
+            log::debug!("cannot load the cursors and the state yet: {error}");
+        }
+        self.bound_calls();
+        self.is_usable()
+    }
+
+    fn try_load_again(&self) -> Result<()> {
+        let now = end_of_log(&self.engine);
+        // The appends since the opening must not make frames valid that were ahead of the log.
+        let end = Moment { position: now.position.min(self.opened_at.position), ..now };
+        self.recover(State::open(&self.engine, end)?)?;
+        #[cfg(feature = "replication")]
+        if self.term() != 0 {
+            self.take_over(true)?;
+        }
+        Ok(())
+    }
+
+    /// Returns why the map cannot be used or lacks durable changes, if that is so.
+    pub fn damage(&self) -> Option<String> {
+        let engine = &self.engine;
+        let found = if engine.options().read_only {
+            let path = journal_path(engine.root());
+            match find_damage(engine.disk().as_ref(), &path, engine.log().appended()) {
+                // That is no fault of the store.
+                Err(error) if is_denied(&error) || is_out_of_resources(&error) => return None,
+                found => found,
+            }
+        } else if self.may_be_damaged.load(Ordering::Relaxed) {
+            self.with(|state| Ok(state.has_lost_changes().then(|| LOST_CHANGES.to_owned())))
+        } else {
+            return None;
+        };
+        found.unwrap_or_else(|error| Some(error.to_string()))
+    }
+
+    /// Ends the reports about changes that were lost.
+    pub fn give_up_lost_changes(&self) -> Result<()> {
+        self.with(|state| {
+            if !state.has_lost_changes() {
+                return Ok(());
+            }
+            state.write(&self.engine, &mut [(DAMAGED.to_owned(), None)], true)
+        })
+    }
+}

@@ -20,6 +20,8 @@ const LOCKS_OF_THE_ENGINE: Record = &[
     (1, "each disk counts its errors and flushes"),
     (1, "appends and flushes share the ceilings"),
     (1, "appends write manifests too, and cannot wait for a change of the directories"),
+    (1, "no flush may protect a page during a store that must not fault"),
+    (1, "durable appends ask which records a failover has left behind"),
 ];
 const KINDS_OF_FILES: Record = &[
     (24, BASELINE),

@@ -15,6 +15,7 @@ use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::engine::logged_checkpoint::{
     ROW_BYTES, is_logged_checkpoint_due, is_original, log_checkpoint,
 };
+use spanlog_engine::engine::losses::has_fillers_after;
 use spanlog_engine::error::Result;
 use spanlog_engine::log::Purpose;
 use spanlog_engine::maintenance::cleaner::Hold;
@@ -216,7 +217,7 @@ fn is_affordable(engine: &Engine, last: Option<(Position, i64)>, bytes: u64) -> 
 fn is_missing_from(engine: &Engine, start: Position) -> bool {
     let mut missing = engine.log().snapshot().gaps_in(start..engine.log().appended());
     missing.extend(offline_positions(engine));
-    missing.iter().any(|range| start < range.end)
+    missing.iter().any(|range| start < range.end) || has_fillers_after(engine, start)
 }
 
 /// Returns true if `content` may follow from the log only with records that are before `end`,

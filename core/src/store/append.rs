@@ -28,9 +28,21 @@ impl LocalStore {
             self.journal.flush_updates();
         }
         let term = self.engine.log().acks().term();
+        let needed = if messages.len() > 1 { self.needed_from(messages, durable) } else { None };
         let receipt = self.write(messages, durable)?;
-        self.engine.complete(term, receipt.position..receipt.end, durable)?;
+        let start = needed.map_or(receipt.position, |needed| needed.min(receipt.end));
+        self.engine.complete(term, start..receipt.end, durable)?;
         Ok(receipt)
+    }
+
+    /// Returns the position from which no record may die with its disk, unless the receipt will say
+    /// that. Duplicates can be anywhere, but those that are flushed are checked when they are found.
+    fn needed_from(&self, messages: &[Message<'_>], durable: bool) -> Option<Position> {
+        let log = self.engine.log();
+        let is_at_risk = (durable || self.engine.is_group_durable())
+            && !log.acks().are_required()
+            && messages.iter().any(|message| message.id.is_some());
+        is_at_risk.then(|| log.flushed())
     }
 
     pub(crate) fn append_each_durable(
@@ -41,11 +53,13 @@ impl LocalStore {
         self.journal.flush_updates();
         let term = self.engine.log().acks().term();
         self.engine.log().acks().wait_for_followers()?;
+        let needed = self.needed_from(messages, true);
         let mut results: Vec<_> = messages.chunks(1).map(|one| self.write(one, false)).collect();
         // A duplicate has the receipt of an earlier record.
         let start = results.iter().flatten().map(|receipt| receipt.position).min();
         let end = results.iter().flatten().map(|receipt| receipt.end).max();
         let (Some(start), Some(end)) = (start, end) else { return Ok(results) };
+        let start = needed.map_or(start, |needed| needed.min(end));
         let Err(error) = self.engine.complete(term, start..end, true) else { return Ok(results) };
         if error.kind() != ErrorKind::Unreplicated {
             return Err(error);

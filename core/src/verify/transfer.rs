@@ -7,6 +7,7 @@ use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::engine::background::Checkpointer;
 use spanlog_engine::engine::logged_checkpoint::is_checkpoint_part;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::files::segment::is_filler;
 use spanlog_engine::files::{FileKind, StoreFile};
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::log::{Scan, StopReason};
@@ -172,7 +173,8 @@ impl<'a> StoreCopy<'a> {
         let source_len = self.source.local()?.engine.options().segment_size;
         let is_shorter = target.engine.options().segment_size < source_len;
         let stopped = self.scan.step(step_bytes, &mut |view| {
-            if is_checkpoint_part(&view) {
+            // A filler may be longer than any message.
+            if is_checkpoint_part(&view) || is_shorter && is_filler(&view) {
                 return Ok(());
             }
             // Reads cannot show how far an earlier copy got if its last messages were deleted or

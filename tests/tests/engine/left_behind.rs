@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Access, Disk};
+use spanlog::repair::StoreCopy;
 use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
+use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    QUEUES, TOPIC, append, bare_options, options, survivors, try_append,
+    QUEUES, ROOT, TOPIC, append, bare_options, options, survivors, try_append,
 };
 
 use crate::active_disk::{bring_back, check_sound, check_whole};
@@ -197,4 +198,120 @@ fn a_job_returns_if_its_result_has_died_with_the_disk() {
     let has_job = jobs.iter().any(|job| job.position() == Position::ZERO);
     let results = store.read("results", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     known_fault("changes-outlive-unflushed-messages", has_job || !results.is_empty());
+}
+
+/// Returns the machine after the end of its process, and after a power failure.
+fn crashes(machine: &Machine) -> [Machine; 2] {
+    [machine.mem.kill(), machine.mem.crash(&mut || false)].map(Arc::new).map(|mem| Machine {
+        disk: Arc::new(FaultDisk::new(mem.clone())),
+        mem,
+        clock: Arc::clone(&machine.clock),
+    })
+}
+
+#[test]
+fn a_batch_is_not_durable_if_its_duplicate_dies() {
+    let (machine, store, torn) = streaming();
+    let batch = ["first", "second"].map(|id| Message::new("ids", 0, b"").id(id));
+    store.append(&batch[0]).unwrap();
+    evict(&machine, Some(torn));
+    machine.shut_down(Path::new("/d0"));
+    assert_eq!(store.append_many_durable(&batch).unwrap_err().kind(), ErrorKind::Offline);
+    store.append_many_durable(&batch).unwrap();
+}
+
+#[test]
+fn duplicates_are_durable_although_later_records_have_died() {
+    let (machine, store, _) = streaming();
+    let batch = ["first", "second"].map(|id| Message::new("ids", 0, b"").id(id));
+    store.append_durable(&batch[0]).unwrap();
+    append(&store, 0..LATER);
+    die(&machine, &store, None);
+    assert!(store.append_each_durable(&batch).unwrap().iter().all(Result::is_ok));
+    assert!(store.append_many_durable(&batch).unwrap().is_duplicate);
+}
+
+#[test]
+fn a_reader_in_another_process_passes_the_torn_records() {
+    let (machine, store, torn) = streaming();
+    let reader = machine.open(bare_options().read_only(true));
+    store.append(&Message::new("unread", 0, b"")).unwrap();
+    die(&machine, &store, Some(torn));
+    bring_back(&machine, &store);
+    reader.refresh().unwrap();
+    check_torn_are_skipped(&reader);
+}
+
+#[test]
+fn flushed_changes_outlive_their_torn_records_and_then_the_root() {
+    let (machine, store, _) = streaming();
+    store.set_state("first", Some(b"1")).unwrap();
+    let torn = store.append(&Message::new("other", 0, b"")).unwrap().end;
+    store.set_state("second", Some(b"2")).unwrap();
+    store.append(&Message::new("other", 0, b"")).unwrap();
+    die(&machine, &store, Some(torn));
+    let crashed = crashes(&machine);
+    store.close().unwrap();
+    machine.end_faults();
+    for (at, machine) in [machine].into_iter().chain(crashed).enumerate() {
+        let store = machine.open(bare_options());
+        assert!(store.state("second").unwrap().is_some(), "{at}");
+        store.append(&Message::new("other", 0, b"")).unwrap();
+        store.run(Task::Clean).unwrap();
+        store.close().unwrap();
+        machine.mem.lose(Path::new(ROOT));
+        let store = machine.open(options().segment_size(SEGMENT_BYTES).adopt(true));
+        assert!(store.state("second").unwrap().is_some(), "{at}, with a new root");
+    }
+}
+
+#[test]
+fn the_return_of_a_torn_file_may_end_at_any_flush() {
+    for nth in 1.. {
+        let (machine, store, torn) = streaming();
+        die(&machine, &store, Some(torn));
+        store.wait_indexed().unwrap();
+        store.run(Task::Checkpoint).unwrap();
+        machine.end_faults();
+        let last = machine.disk.count(Operation::Sync) + nth;
+        let operation = Some(Operation::Sync);
+        machine.disk.fail(Fault { operation, nth, failure: Failure::Io, persistent: true });
+        machine.probe_after(&store, 60_000);
+        machine.probe_after(&store, 1000);
+        for crashed in crashes(&machine) {
+            let store = crashed.open(bare_options());
+            check_torn_are_skipped(&store);
+            check_torn_are_reported(&store);
+            store.close().unwrap();
+            check_sound(&crashed.mem);
+        }
+        if machine.disk.count(Operation::Sync) < last {
+            break;
+        }
+    }
+}
+
+#[test]
+fn the_store_opens_although_it_cannot_list_the_torn_messages_yet() {
+    let (machine, store, torn) = streaming();
+    die(&machine, &store, Some(torn));
+    store.close().unwrap();
+    machine.end_faults();
+    machine.disk.kill_disk(Path::new("/store/.spanlog/losses"));
+    let store = machine.open(bare_options());
+    check_torn_are_skipped(&store);
+    bring_back(&machine, &store);
+    store.close().unwrap();
+    check_torn_are_reported(&machine.open(bare_options().read_only(true)));
+}
+
+#[test]
+fn a_copy_with_shorter_segments_leaves_out_the_fillers() {
+    let (machine, store, torn) = streaming();
+    die(&machine, &store, Some(torn));
+    bring_back(&machine, &store);
+    let target = Store::open_on(machine.mem, machine.clock, "/copy", bare_options()).unwrap();
+    let mut copy = StoreCopy::new(&store, &target).unwrap();
+    while copy.step().unwrap().is_some() {}
+    check_torn_are_skipped(&target);
 }

@@ -68,6 +68,12 @@ pub(crate) struct Abandoned {
 }
 
 impl Registry {
+    /// Returns the end of the torn range that contains `position`, if there is one.
+    pub(crate) fn end_of_torn(&self, position: Position) -> Option<Position> {
+        let found = self.torn.iter().find(|torn| torn.contains(&position.get()));
+        found.map(|torn| Position::new(torn.end))
+    }
+
     /// Returns the directory with this id.
     #[must_use]
     pub(crate) fn find(&self, id: u64) -> Option<&Directory> {

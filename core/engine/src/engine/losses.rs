@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::base::sync::MutexGuard;
@@ -13,7 +14,7 @@ use crate::engine::background::{Checkpointer, write_metadata};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{LOSSES, is_unreadable, private_dir};
 use crate::index::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
-use crate::index::consume_queue::{ConsumeQueue, backfill_end};
+use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill_end};
 use crate::index::missing::KnownLosses;
 use crate::log::{LogState, end_incomplete_segment, renew_placeholder};
 
@@ -119,6 +120,9 @@ impl<'a> LossList<'a> {
             ranges.iter_mut().for_each(|range| claimed.claim(range));
             ranges.sort_by_key(|range| range.positions.start);
         }
+        let partial = ranges.iter().filter(|range| range.is_partial());
+        let end = partial.map(|range| range.positions.end.get()).max();
+        engine.losses.partial_end.store(end.unwrap_or(0), Ordering::Release);
         Ok(Arc::clone(self.known.ranges.insert(Arc::new(ranges))))
     }
 
@@ -173,6 +177,13 @@ pub(crate) fn lost_gaps(engine: &Engine) -> Vec<Range<Position>> {
 pub fn offline_gaps(engine: &Engine) -> Vec<Range<Position>> {
     let end = engine.log.appended();
     without(&engine.log.snapshot().gaps_in(engine.log.start()..end), &lost_gaps(engine))
+}
+
+/// Returns true if fillers have taken the place of lost messages after `start`.
+#[must_use]
+pub fn has_fillers_after(engine: &Engine, start: Position) -> bool {
+    let end = Position::new(engine.losses.partial_end.load(Ordering::Acquire));
+    start < end && end <= engine.log.appended()
 }
 
 /// Tells readers that a part of the log is back.
@@ -351,9 +362,17 @@ pub(super) fn remove_entries(engine: &Engine, lost: &Range<Position>) -> Result<
     engine.write_entries_to(engine.log.appended())?;
     let _indexing = engine.indexer.lock();
     for queue in engine.queues.all() {
-        let (first, entries) = queue.entries_for(lost, None)?;
-        if entries.iter().any(Option::is_some) {
-            queue.replace_entries(first, &vec![None; entries.len()], lost)?;
+        let first = queue.bracket(lost.start, queue.first_in_files()?)?.0;
+        let (mut end, next) = queue.bracket(lost.end, first)?;
+        // An interrupted call leaves fillers that still point there.
+        let limit = next.map_or(queue.entry_bounds().max, |(offset, _)| QueueOffset::new(offset));
+        queue.visit(QueueOffset::new(end).min(limit), limit, &mut |offset, entry| {
+            if entry.is_some_and(|one| one != IndexEntry::FILLER && lost.contains(&one.position)) {
+                end = offset.get() + 1;
+            }
+        })?;
+        if first < end {
+            queue.replace_entries(first, &vec![None; (end - first) as usize], lost)?;
         }
     }
     Ok(())

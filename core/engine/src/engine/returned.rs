@@ -8,7 +8,7 @@ use super::Engine;
 use super::background::Checkpointer;
 use super::bridges::unsealed_file;
 use super::losses::{LossList, announce_return, offline_gaps};
-use super::torn::take_back_prefix;
+use super::torn::{give_up_torn, take_back_prefix};
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
 use crate::directory::{Removal, apply_cuts, holds_records, read_marker};
@@ -33,6 +33,7 @@ impl Engine {
         );
         apply_cuts(&self.directories);
         take_back_prefixes(self);
+        give_up_torn(self);
         if let Err(error) = settle_doubts(self) {
             log::debug!("cannot record what an abandoned directory had yet: {error}");
         }

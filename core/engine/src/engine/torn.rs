@@ -11,7 +11,7 @@ use crate::base::offsets::Position;
 use crate::error::Result;
 use crate::files::segment::Prefix;
 use crate::index::checkpoint::MissingRange;
-use crate::log::{OldFile, complete_prefix};
+use crate::log::{LogState, OldFile, complete_prefix};
 
 /// Copies `prefix` from its old file. Returns false if no directory has that. Requires: the
 /// directories do not change meanwhile.
@@ -28,24 +28,44 @@ pub(crate) fn take_back_prefix(engine: &Engine, prefix: &Prefix) -> Result<bool>
     Ok(is_complete)
 }
 
-/// Gives up the messages of the torn prefixes that an opening has copied before it had queues.
-pub(crate) fn give_up_torn(engine: &Engine) -> Result<()> {
-    let torn = engine.directories.registry().torn;
-    if torn.is_empty() || engine.options.read_only {
+/// Forgets the torn ranges before which recovery has ended the log. Requires: nothing was appended.
+pub(crate) fn forget_truncated(engine: &Engine) -> Result<()> {
+    let is_kept = |range: &Range<u64>| range.end <= engine.log.appended().get();
+    if pending(engine).iter().all(is_kept) {
         return Ok(());
     }
-    // Recovery may have ended the log before a range.
-    for range in torn.iter().filter(|range| range.end <= engine.log.appended().get()) {
-        let range = Position::new(range.start)..Position::new(range.end);
-        give_up(engine, &range)?;
-        replace_last_record(engine, &range)?;
+    let directories = &engine.directories;
+    directories.exclusively(|change| change.save_registry(|registry| registry.torn.retain(is_kept)))
+}
+
+/// Gives up the messages of the torn prefixes that an opening has copied before it had queues.
+/// After an error, the next call tries again.
+pub(crate) fn give_up_torn(engine: &Engine) {
+    for torn in pending(engine) {
+        let Some(change) = engine.directories.try_change() else { return };
+        let range = Position::new(torn.start)..Position::new(torn.end);
+        let mut outcome = Ok(());
+        if engine.log.start() < range.end {
+            outcome = give_up(engine, &range).and_then(|()| replace_last_record(engine, &range));
+        }
+        let forget = |()| change.save_registry(|known| known.torn.retain(|other| *other != torn));
+        if let Err(error) = outcome.and_then(forget) {
+            log::debug!("cannot give up the positions {torn:?} yet: {error}");
+        }
     }
-    engine.directories.exclusively(|change| change.save_registry(|registry| registry.torn.clear()))
+}
+
+/// Returns the torn ranges of the registry, if this process can remove their entries.
+fn pending(engine: &Engine) -> Vec<Range<u64>> {
+    if engine.options.read_only || engine.is_closed() || engine.log.status.is(LogState::EndMissing)
+    {
+        return Vec::new();
+    }
+    engine.directories.registry().torn
 }
 
 /// Removes the messages in `torn` from their queues, and lists them as lost. It may be repeated.
 fn give_up(engine: &Engine, torn: &Range<Position>) -> Result<()> {
-    log::error!("positions {}..{} have never reached their disk", torn.start, torn.end);
     engine.log.flush_to(engine.log.appended())?;
     engine.index_to(torn.end)?;
     // Placeholders point to the last byte, and may stand for earlier records.
@@ -55,6 +75,7 @@ fn give_up(engine: &Engine, torn: &Range<Position>) -> Result<()> {
     let mut list = LossList::lock(engine);
     let mut ranges = list.ranges(&lost_gaps(engine))?.to_vec();
     if ranges.iter().all(|known| known.runs != lost.runs) {
+        log::error!("positions {}..{} have never reached their disk", torn.start, torn.end);
         ranges.push(MissingRange { positions: torn.clone(), bytes: 0, ..lost });
     }
     list.known.ranges = Some(Arc::new(ranges));

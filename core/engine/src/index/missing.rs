@@ -142,6 +142,8 @@ pub struct Losses {
     pub(crate) known: Mutex<KnownLosses>,
     /// Counts the times that messages were lost or restored.
     pub(crate) changes: AtomicU64,
+    /// The end of the last known range that has segments, but lacks messages.
+    pub(crate) partial_end: AtomicU64,
     /// Held during a restore. No thread waits for it.
     pub(crate) restoring: Mutex<()>,
 }

@@ -307,6 +307,7 @@ impl Batch {
                 let text = "the message was offline, and is not indexed yet";
                 return Err(Error::new(ErrorKind::Offline, text).with_offset(offset.get()));
             }
+            None if is_torn(engine, entry) => return Ok(false),
             None => {
                 // Either of them can be wrong. The caller suspects the entry.
                 self.reader.suspect(entry.position);
@@ -366,6 +367,12 @@ pub fn end_of_lost(reader: &LogReader, queue: &ConsumeQueue, offsets: Range<u64>
         at = queue.bracket(lost.end, offset + 1)?.0;
     }
     Ok(offsets.end)
+}
+
+/// Returns true if the record of `entry` has never reached its disk.
+#[cold]
+fn is_torn(engine: &Engine, entry: IndexEntry) -> bool {
+    engine.directories.registry().end_of_torn(entry.position).is_some()
 }
 
 /// Returns an error, unless the options allow to skip what is corrupt.

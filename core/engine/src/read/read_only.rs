@@ -26,7 +26,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, Workers};
 use crate::engine::deletions::load_deletions;
 use crate::engine::expirations::load_expirations;
-use crate::engine::losses::{load_losses, losses_path, offline_gaps};
+use crate::engine::losses::{load_losses, losses_path, offline_gaps, read_losses};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentList, SegmentLocation};
 use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
@@ -357,6 +357,12 @@ impl ReadOnlyView {
         *engine.log.segments.write() = segments.clone();
         seen.scan = Scan::new(segments, seen.scan.position());
         load_losses(engine)?;
+        // This process may have read such records before they died with their disk.
+        let mut torn = directories.registry().torn;
+        for range in read_losses(engine)?.iter().filter(|range| range.is_partial()) {
+            torn.push(range.positions.start.get()..range.positions.end.get());
+        }
+        engine.directories.amend(|registry| registry.torn = torn);
         seen.loss_files = stamps;
         Ok(())
     }
@@ -483,8 +489,15 @@ impl ReadOnlyView {
             // Durable records after the last one read are in another file: the segment was moved,
             // or its file was replaced.
             let continues = stop == StopReason::LastSegment || flushed > scan.position();
-            if !continues || !self.find_segments(seen, start)? {
+            if !continues {
                 return Ok(());
+            }
+            if !self.find_segments(seen, start)? {
+                // A filler may have replaced the last record that was read, and the next ones.
+                match self.engine.directories.registry().end_of_torn(seen.scan.position()) {
+                    Some(end) if stop != StopReason::LastSegment => seen.scan.continue_at(end),
+                    _ => return Ok(()),
+                }
             }
         }
     }

@@ -26,7 +26,7 @@ use crate::engine::ceilings::open_ceilings;
 use crate::engine::changes::Unlogged;
 use crate::engine::deletions::{check_none_forgotten, read_deletions, recover_deletions};
 use crate::engine::expirations::load_expirations;
-use crate::engine::torn::give_up_torn;
+use crate::engine::torn::{forget_truncated, give_up_torn};
 use crate::engine::{Engine, Notifiers};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{
@@ -668,7 +668,8 @@ fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> R
     if log.has_suspect_tail() || log.write_path() == WritePath::Staged || log.acks.are_required() {
         log.flush_to(log.appended())?;
     }
-    give_up_torn(engine)?;
+    forget_truncated(engine)?;
+    give_up_torn(engine);
     try_close_bridges(engine);
     // Read-only stores find the placeholders only through a checkpoint.
     if !is_read_only

@@ -106,9 +106,9 @@ impl Survey {
         }
         // It may be the position of a placeholder, or of a record that has died with its disk.
         let registry = self.directories.registry();
-        let mut torn = registry.torn.iter().filter(|torn| torn.end <= offset_table.position.get());
         if let Some(last) = last
-            && (registry.is_bridged(last) || torn.any(|torn| torn.contains(&last.get())))
+            && (registry.is_bridged(last)
+                || registry.end_of_torn(last).is_some_and(|end| end <= offset_table.position))
         {
             return Ok(true);
         }

@@ -36,7 +36,7 @@ impl LocalStore {
     }
 
     /// Returns the position from which no record may die with its disk, unless the receipt will say
-    /// that. Duplicates can be anywhere, but those that are flushed are checked when they are found.
+    /// that. Duplicates can be anywhere, but the flushed ones are checked when they are found.
     fn needed_from(&self, messages: &[Message<'_>], durable: bool) -> Option<Position> {
         let log = self.engine.log();
         let is_at_risk = (durable || self.engine.is_group_durable())

@@ -250,18 +250,23 @@ fn flushed_changes_outlive_their_torn_records_and_then_the_root() {
     store.set_state("second", Some(b"2")).unwrap();
     store.append(&Message::new("other", 0, b"")).unwrap();
     die(&machine, &store, Some(torn));
+    store.set_state("third", Some(b"3")).unwrap();
+    store.flush().unwrap();
+    let has_all = |store: &Store| {
+        ["first", "second", "third"].iter().all(|key| store.state(key).unwrap().is_some())
+    };
     let crashed = crashes(&machine);
     store.close().unwrap();
     machine.end_faults();
     for (at, machine) in [machine].into_iter().chain(crashed).enumerate() {
         let store = machine.open(bare_options());
-        assert!(store.state("second").unwrap().is_some(), "{at}");
+        assert!(has_all(&store), "{at}");
         store.append(&Message::new("other", 0, b"")).unwrap();
         store.run(Task::Clean).unwrap();
         store.close().unwrap();
         machine.mem.lose(Path::new(ROOT));
         let store = machine.open(options().segment_size(SEGMENT_BYTES).adopt(true));
-        assert!(store.state("second").unwrap().is_some(), "{at}, with a new root");
+        assert!(has_all(&store), "{at}, with a new root");
     }
 }
 
@@ -314,4 +319,14 @@ fn a_copy_with_shorter_segments_leaves_out_the_fillers() {
     let mut copy = StoreCopy::new(&store, &target).unwrap();
     while copy.step().unwrap().is_some() {}
     check_torn_are_skipped(&target);
+}
+
+#[test]
+fn a_reader_needs_no_writer_to_pass_the_torn_records() {
+    let (machine, store, torn) = streaming();
+    die(&machine, &store, Some(torn));
+    store.close().unwrap();
+    machine.end_faults();
+    let found = survivors(&machine.open(bare_options().read_only(true)));
+    known_fault("torn-prefix-seems-corrupt", found.errors.is_empty());
 }

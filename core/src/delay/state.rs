@@ -102,7 +102,7 @@ impl ParkingState {
         let log = self.engine.log();
         let flushed = log.flushed();
         // Deliveries or moves may have died with their disk. Only a replay can tell.
-        if log.check_durable(self.durable_to..self.changed_to).is_err() {
+        if log.left_behind().check_durable(self.durable_to..self.changed_to).is_err() {
             *self = Self::new(&self.engine, self.delivers);
         }
         self.durable_to = flushed;

@@ -126,7 +126,9 @@ impl Ids {
             let found = found.or_else(|| self.deleted.find(message.topic, key(message.topic, id)));
             // The first append may have failed because its record died with its disk.
             let log = self.engine.log();
-            match found.filter(|first| log.check_durable(first.position..first.end).is_ok()) {
+            match found
+                .filter(|first| log.left_behind().check_durable(first.position..first.end).is_ok())
+            {
                 Some(mut first) => {
                     check_deletions_are_known(&self.engine, message.topic)?;
                     first.is_duplicate = true;

@@ -13,7 +13,7 @@ impl LocalStore {
     pub(crate) fn flush(&self) -> Result<()> {
         self.engine.check_open()?;
         let log = self.engine.log();
-        log.flush_and_report(|| {
+        log.left_behind().flush_and_report(|| {
             log.flush_to(log.appended())?;
             if self.journal.is_usable() { self.journal.flush() } else { self.engine.check_open() }
         })

@@ -3,7 +3,7 @@
 //! Such a thread could not be recalled, and would keep its locks. But Linux freezes in stages
 //! (`freeze_super` in `fs/super.c`): it blocks system calls first, and page faults only after a
 //! grace period of RCU, which takes a tick of the kernel or more. So a mapping is safe for the rest
-//! of a tick in which a system call has changed its disk. A device that hangs gives no such warning,
+//! of a tick in which a system call has changed its disk. A device that hangs gives no warning,
 //! so the pool also takes the page faults of segments: see `disk/writable.rs`.
 
 use std::ops::Range;

@@ -58,7 +58,7 @@ impl Engine {
 }
 
 fn persist(engine: &Engine, was_clean: bool, save: impl FnOnce() -> Result<()>) -> Result<()> {
-    engine.log.flush_and_report(|| {
+    engine.log.left_behind().flush_and_report(|| {
         finish_log(engine)?;
         save()?;
         mark_clean(engine, was_clean)

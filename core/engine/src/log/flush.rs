@@ -19,7 +19,7 @@ use crate::log::commit_log::Stranded;
 use crate::log::failover::{Extent, MoveReason, fail_over};
 use crate::log::salvage::{as_precaution, rewrite};
 use crate::log::tail::Staged;
-use crate::log::{Log, LogState, Scan, WritePath};
+use crate::log::{LeftBehind, Log, LogState, Scan, WritePath};
 use crate::record::PADDING_BYTES;
 
 /// Full segments that may be waiting for a flush. Each keeps a file descriptor until it is flushed.
@@ -34,7 +34,7 @@ pub(super) struct Flusher<'a> {
 
 impl Log {
     /// Returns once everything below `position` is durable. One of the waiting threads runs the
-    /// flush for all of them. For records that die with their disk, see [`Log::check_durable`].
+    /// flush for all of them. For records that die with their disk, see [`LeftBehind`].
     ///
     /// # Errors
     /// The error of the flush if no other directory can take the segment. The log is poisoned then,
@@ -42,6 +42,18 @@ impl Log {
     /// such as file descriptors, does not poison the log: the call may be repeated.
     pub fn flush_to(&self, position: Position) -> Result<()> {
         wait_flushed(self, position, None)
+    }
+
+    /// Like [`Log::flush_to`], followed by [`LeftBehind::check_durable`].
+    pub fn flush_range(&self, range: Range<Position>) -> Result<()> {
+        self.flush_to(range.end)?;
+        self.left_behind.check_durable(range)
+    }
+
+    /// Returns the records that no flush can make durable.
+    #[must_use]
+    pub fn left_behind(&self) -> &LeftBehind {
+        &self.left_behind
     }
 
     /// Like [`Log::flush_to`], but flushes nothing after `position`. Requires: a record ends there,

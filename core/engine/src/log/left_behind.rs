@@ -2,23 +2,22 @@
 //!
 //! Their disk died before their flush, and did not return them for a copy. To most code they are
 //! like any others on that disk. Whoever promises that certain records are durable, or gives up
-//! their originals, has to call [`Log::check_durable`] after the flush.
+//! their originals, has to call [`LeftBehind::check_durable`] after the flush.
 
 use std::ops::Range;
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::Log;
 
 /// Those that this process has left on dead disks. Thread-safe.
 #[derive(Debug, Default)]
-pub(super) struct LeftBehind(Mutex<Ranges>);
+pub struct LeftBehind(Mutex<Ranges>);
 
 #[derive(Debug, Default)]
 struct Ranges {
     all: Vec<Range<Position>>,
-    /// The number of those for which [`Log::flush_and_report`] has failed.
+    /// The number of those for which [`LeftBehind::flush_and_report`] has failed.
     reported: usize,
 }
 
@@ -34,18 +33,10 @@ impl LeftBehind {
             range.start = torn.start;
         }
     }
-}
-
-impl Log {
-    /// Like [`Log::flush_to`], followed by [`Log::check_durable`].
-    pub fn flush_range(&self, range: Range<Position>) -> Result<()> {
-        self.flush_to(range.end)?;
-        self.check_durable(range)
-    }
 
     /// Fails with `Offline` if no flush can make all records in `range` durable.
     pub fn check_durable(&self, range: Range<Position>) -> Result<()> {
-        check_none(&self.left_behind.0.lock().all, &range)
+        check_none(&self.0.lock().all, &range)
     }
 
     /// Runs `flush`, which flushes the log for a caller that does not say which records it needs.
@@ -54,9 +45,9 @@ impl Log {
     /// Those of `flush`, or `Offline` if records were left behind. Like `fsync`, it reports that
     /// once, and to the calls that run at the same time.
     pub fn flush_and_report(&self, flush: impl FnOnce() -> Result<()>) -> Result<()> {
-        let first = self.left_behind.0.lock().reported;
+        let first = self.0.lock().reported;
         flush()?;
-        let mut ranges = self.left_behind.0.lock();
+        let mut ranges = self.0.lock();
         ranges.reported = ranges.all.len();
         check_none(&ranges.all[first..], &(Position::ZERO..Position::MAX_STORED))
     }

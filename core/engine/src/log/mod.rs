@@ -55,6 +55,7 @@ pub use admission::Purpose;
 pub use commit_log::Log;
 pub use evacuate::end_incomplete_segment;
 pub use fill::{can_fill, fill, save_bytes, save_file};
+pub use left_behind::LeftBehind;
 pub use read::{LogReader, Span};
 pub use recover::{Damaged, Scan, StopReason};
 pub use replica::{Acks, RawLog, Suspect, Suspects, Term};

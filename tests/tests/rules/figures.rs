@@ -17,8 +17,6 @@ const BASELINE: &str = "when the figure was first recorded";
 
 const LOCKS_OF_THE_ENGINE: Record = &[
     (61, BASELINE),
-    (1, "records that die with their disk are not reported as durable"),
-    (1, "no flush begins during a store that must not take a page fault"),
     (1, "each disk counts its errors and flushes"),
     (1, "appends and flushes share the ceilings"),
     (1, "appends write manifests too, and cannot wait for a change of the directories"),

@@ -288,7 +288,7 @@ impl Trial<'_> {
         let shut_down = failing.clone();
         let dead = Conditions { failing, shut_down, is_evicted: true, ..Conditions::default() };
         self.disk.set_conditions(dead);
-        let Some(last) = last else { return Ok(()) };
+        let Some(last) = last.filter(|last| marks.flushed < last.end) else { return Ok(()) };
         match self.store.flush() {
             Err(error) if error.kind() == ErrorKind::Offline && error.range().is_some() => {}
             outcome => {

@@ -2388,6 +2388,13 @@ export interface CursorReport {
   queues: CursorQueue[];
 }
 
+/** Why a range is damaged. The order is on disk. */
+export type DamageCause =
+  /** Its bytes are not valid records. */
+  | 'corrupt'
+  /** Its disk works, but fails to read some of its sectors. They may become readable again. */
+  | 'unreadable';
+
 /** A range of the log that contains no valid records. */
 export interface Damaged {
   /** The range, in positions of the log. */
@@ -2396,6 +2403,14 @@ export interface Damaged {
   path: string;
   /** What is wrong at its first byte. */
   reason: string;
+}
+
+/** Records of one segment that cannot be read. */
+export interface DamagedRange {
+  /** From the first of them to the next valid record. */
+  positions: Range;
+  /** What is wrong with them. */
+  cause: DamageCause;
 }
 
 /** A segment that cleaning deleted. */
@@ -2462,6 +2477,11 @@ export interface DirectoryReport {
   writeErrors: number;
   /** The last of these errors, if it is less than a minute old. */
   recentError?: string;
+  /**
+   * The records in its segments that were found to be corrupt or unreadable. They are listed until
+   * they can be read again, are removed by a repair, or are deleted.
+   */
+  damaged: Damaged[];
   /** Number of flushes of its files since the store was opened. */
   flushes: number;
   /** Total duration of these flushes, in microseconds. */

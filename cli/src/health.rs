@@ -36,6 +36,8 @@ pub enum Kind {
     Unresponsive,
     /// A disk that is online has failed a read or a write within the last minute.
     Failing,
+    /// Records are corrupt, or their sectors cannot be read.
+    Damaged,
     /// Messages were abandoned. The operator knows, so this and the rest are only warnings.
     Abandoned,
     /// Segments are deleted before they expire, or that frees no space.
@@ -58,7 +60,7 @@ pub enum Kind {
 
 impl Kind {
     /// Each kind with its name in JSON and metrics.
-    pub const NAMES: [(Self, &str); 16] = [
+    pub const NAMES: [(Self, &str); 17] = [
         (Self::Unreadable, "unreadable"),
         (Self::Poisoned, "poisoned"),
         (Self::Offline, "offline"),
@@ -66,6 +68,7 @@ impl Kind {
         (Self::Refused, "refused"),
         (Self::Unresponsive, "unresponsive"),
         (Self::Failing, "failing"),
+        (Self::Damaged, "damaged"),
         (Self::Abandoned, "abandoned"),
         (Self::Full, "full"),
         (Self::RootFilling, "root_filling"),
@@ -86,6 +89,7 @@ impl Kind {
     pub fn error_kind(self) -> Option<ErrorKind> {
         match self {
             Self::Unreadable | Self::Failing => Some(ErrorKind::Io),
+            Self::Damaged => Some(ErrorKind::Corrupt),
             Self::Poisoned => Some(ErrorKind::Poisoned),
             Self::Offline | Self::Loss => Some(ErrorKind::Offline),
             Self::Refused => Some(ErrorKind::Full),
@@ -262,6 +266,14 @@ impl Health {
             self.add(Kind::Failing, format!("the disk of {name} has errors"), error);
             self.advise("list the damage", "verify");
             self.advise("move its segments, and replace it", &drain);
+        }
+        if let Some(first) = directory.damaged.first() {
+            let ranges = counted(directory.damaged.len() as u64, "range");
+            let detail = format!("{ranges}, the first at {}: {}", first.range.start, first.reason);
+            self.add(Kind::Damaged, format!("{name} has damaged records"), detail);
+            self.advise("look for more", "verify");
+            self.advise("if its disk has bad sectors, move the other records", &drain);
+            self.advise("to give the damaged ones up, stop the program", "repair");
         }
         if let Some(why) = &directory.slow {
             self.add(Kind::Slow, format!("{name} is slow"), why);

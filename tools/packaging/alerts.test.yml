@@ -93,6 +93,7 @@ tests:
       - {series: 'spanlog_disk_read_errors_total{directory="/a"}', values: 0 1x19}
       - {series: 'spanlog_disk_write_errors_total{directory="/b"}', values: 0 1x19}
       - {series: 'spanlog_directory_slow{directory="/a"}', values: 1x20}
+      - {series: 'spanlog_directory_damaged_bytes{directory="/a"}', values: 300x20}
     promql_expr_test:
       - expr: *firing
         eval_time: 20m
@@ -110,3 +111,4 @@ tests:
           - {labels: '{alertname="SpanlogRootOffline"}', value: 1}
           - {labels: '{alertname="SpanlogDiskErrors"}', value: 2}
           - {labels: '{alertname="SpanlogDiskSlow"}', value: 1}
+          - {labels: '{alertname="SpanlogRecordsDamaged"}', value: 1}

@@ -45,6 +45,14 @@ groups:
           summary: The disk of {{ $labels.directory }} on {{ $labels.instance }} has had errors
           description: Check the kernel's log, run `spanlog verify`, and plan to replace the disk.
 
+      - alert: SpanlogRecordsDamaged
+        expr: spanlog_directory_damaged_bytes > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.directory }} on {{ $labels.instance }} has damaged records"
+          description: Their messages cannot be read. `spanlog disks` has the remedies.
+
       - alert: SpanlogDiskSlow
         expr: avg_over_time(spanlog_directory_slow[1h]) > 0.2
         for: 15m

@@ -190,6 +190,13 @@ class CursorReport:
     queues: list[CursorQueue]
 
 
+# Why a range is damaged. The order is on disk.
+DamageCause = Literal[
+    "corrupt",
+    "unreadable",
+]
+
+
 @dataclass(frozen=True, slots=True)
 class Damaged:
     """A range of the log that contains no valid records.
@@ -203,6 +210,19 @@ class Damaged:
     range: range
     path: str
     reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class DamagedRange:
+    """Records of one segment that cannot be read.
+
+    Attributes:
+        positions: From the first of them to the next valid record.
+        cause: What is wrong with them.
+    """
+
+    positions: range
+    cause: DamageCause
 
 
 @dataclass(frozen=True, slots=True)
@@ -252,6 +272,8 @@ class DirectoryReport:
         write_errors: Number of writes and flushes that its disk has failed since the store was
             opened. A lack of space is not counted.
         recent_error: The last of these errors, if it is less than a minute old.
+        damaged: The records in its segments that were found to be corrupt or unreadable. They are
+            listed until they can be read again, are removed by a repair, or are deleted.
         flushes: Number of flushes of its files since the store was opened.
         flush_time: Total duration of these flushes, in seconds.
         recent_flush: Median duration of the last five flushes in seconds, if there were any.
@@ -275,6 +297,7 @@ class DirectoryReport:
     read_errors: int
     write_errors: int
     recent_error: str | None
+    damaged: list[Damaged]
     flushes: int
     flush_time: float
     recent_flush: float | None

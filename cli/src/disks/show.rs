@@ -184,7 +184,7 @@ pub fn directory_table(rows: &[DirectoryReport]) -> Table {
             Cell::alarm(used(row.used_ratio), is_high),
             row.available_bytes.map_or("?".into(), |bytes| HumanBytes(bytes).to_string()).into(),
             thresholds.into(),
-            Cell::alarm(state(row), is_high || row.offline.is_some() || row.recent_error.is_some()),
+            Cell::alarm(state(row), is_high || is_sick(row)),
             if row.takes_segments { "yes" } else { "no" }.into(),
             row.segments.into(),
             HumanBytes(row.segment_bytes).into(),
@@ -213,10 +213,15 @@ fn used(ratio: Option<f64>) -> String {
     ratio.map_or("?".into(), |ratio| format!("{:.1} %", ratio * 100.0))
 }
 
+fn is_sick(row: &DirectoryReport) -> bool {
+    row.offline.is_some() || row.recent_error.is_some() || !row.damaged.is_empty()
+}
+
 fn state(row: &DirectoryReport) -> String {
     match (&row.offline, row.pressure) {
         (Some(_), _) => "OFFLINE".into(),
         (None, _) if row.recent_error.is_some() => "FAILING".into(),
+        (None, _) if !row.damaged.is_empty() => "DAMAGED".into(),
         (None, Pressure::None | Pressure::Clean) if row.slow.is_some() => "slow".into(),
         (None, Pressure::None) => "ok".into(),
         (None, pressure) => format!("above {pressure}"),

@@ -129,6 +129,9 @@ impl Drawing<'_> {
         if row.offline.is_none() && row.recent_error.is_some() {
             out += "<span class=\"tag warning\">failing</span>";
         }
+        if !row.damaged.is_empty() {
+            out += "<span class=\"tag warning\">damaged</span>";
+        }
         if row.slow.is_some() {
             out += "<span class=\"tag warning\">slow</span>";
         }

@@ -8,6 +8,7 @@ pub(crate) mod ceilings;
 pub mod changes;
 mod close;
 mod configure;
+pub mod damage;
 pub mod deletions;
 pub mod expirations;
 pub mod logged_checkpoint;
@@ -15,13 +16,11 @@ pub mod losses;
 mod returned;
 pub(crate) mod torn;
 
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::notifier::Notifier;
-use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
 use crate::directory::Directories;
@@ -55,7 +54,7 @@ use crate::record::{Encoding, UniqueIds};
 ///    `ReadOnlyView::worker` comes first of all, and `ReadOnlyView::seen` before `Losses::known`.
 /// 2. The caller's locks that a `Hold` takes, or that are held during an append or a read. The last
 ///    of them is the one that `Changes` takes.
-/// 3. `Engine::unreadable`, or the `Checkpointer`'s `Checkpoints::floors`.
+/// 3. The `Checkpointer`'s `Checkpoints::floors`.
 /// 4. Indexing: the turn of `indexed`, `Indexer::state`, `KeyIndex::active`, then `KeyIndex::files`
 ///    or `IndexFile::storing`.
 /// 5. Flushing: the turn of `flushed`, the `Flusher`'s `Log::flushing`, the `Appender`'s
@@ -72,8 +71,8 @@ use crate::record::{Encoding, UniqueIds};
 /// 10. Segments: `Budget::mapped`, `Segment::map`, `Segment::file`, `Segment::has_sync_failed`.
 /// 11. Leaves, under which none of the above is taken: `Log::segments`, `Status::leader`,
 ///     `Suspects::reported`, `SavedOptions::in_force`, `Indexer::last`, `Pending::list`,
-///     `Queues::times`, `QueueTable::lists`, `LeftBehind`, and the other locks in `base` and
-///     `disk`.
+///     `Queues::times`, `QueueTable::lists`, `LeftBehind`, `DamageList::state`, and the other locks
+///     in `base` and `disk`.
 #[derive(Debug)]
 pub struct Engine {
     /// The root directory of the store.
@@ -107,8 +106,6 @@ pub struct Engine {
     pub(crate) indexer: Indexer,
     /// The files that save the store's progress.
     pub(crate) checkpoints: Checkpoints,
-    /// Ranges of the log that a device failed to read, as reported to readers.
-    pub(crate) unreadable: Mutex<Vec<Range<Position>>>,
     /// The messages that were lost with their disks.
     pub(crate) losses: Losses,
     /// The caller's changes that have to precede the next record.

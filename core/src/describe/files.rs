@@ -13,7 +13,7 @@ use spanlog_engine::files::ceilings::SavedCeilings;
 use spanlog_engine::index::checkpoint::{
     Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue, decode_losses,
 };
-use spanlog_engine::log::read_acknowledged;
+use spanlog_engine::log::{decode_damage, read_acknowledged};
 
 use crate::cursor::{CursorState, decode_value};
 use crate::delay::{HALF, ParkedSet};
@@ -92,6 +92,7 @@ pub fn describe_file(
         }
         FileKind::Catalogue => vec![decode(whole("catalogue"), path, &read()?, catalogue)],
         FileKind::Losses => vec![decode(whole("losses"), path, &read()?, losses)],
+        FileKind::Damage => vec![decode(whole("damage"), path, &read()?, damaged_ranges)],
         FileKind::Parked => vec![decode(whole("parked set"), path, &read()?, parked_set)],
         FileKind::Journal => vec![journal(whole("journal"), disk, path)?],
         FileKind::Replication => vec![membership(whole("replication"), disk, path)?],
@@ -224,6 +225,14 @@ fn losses(mut element: Element, bytes: &[u8]) -> Option<Element> {
         for (name, offsets) in &range.runs {
             element.add("offsets", format!("{}/{} {offsets:?}", name.0, name.1));
         }
+    }
+    Some(element)
+}
+
+fn damaged_ranges(mut element: Element, bytes: &[u8]) -> Option<Element> {
+    for range in decode_damage(bytes).ok()? {
+        element.add("positions", format!("{}..{}", range.positions.start, range.positions.end));
+        element.add("cause", format!("{:?}", range.cause).to_lowercase());
     }
     Some(element)
 }

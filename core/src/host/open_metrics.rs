@@ -230,6 +230,10 @@ fn write_disk_health(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.counters("disk_flushes", "Flushes of files on the disk.", flushes)?;
     out.counters("disk_flush_seconds", "Total duration of these flushes.", seconds)?;
     out.gauges("directory_slow", "1 if its disk is much slower than the others.", slow)?;
+    let damaged = per_directory(metrics, |directory| {
+        Some(directory.damaged.iter().map(|one| one.range.end.since(one.range.start)).sum())
+    });
+    out.gauges("directory_damaged_bytes", "Records that are corrupt or unreadable.", damaged)?;
     out.gauge("root_online", "1 if the root is online.", metrics.root_disk.offline.is_none().into())
 }
 

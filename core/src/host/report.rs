@@ -10,6 +10,7 @@ use spanlog_engine::directory::retention::Pressure;
 use spanlog_engine::engine::background::FileSpace;
 use spanlog_engine::index::consume_queue::Bounds;
 use spanlog_engine::index::missing::Loss;
+use spanlog_engine::log::Damaged;
 use spanlog_engine::maintenance::mover::MoveReport;
 use spanlog_engine::options::{Role, Thresholds};
 
@@ -75,6 +76,9 @@ pub struct DirectoryReport {
     pub write_errors: u64,
     /// The last of these errors, if it is less than a minute old.
     pub recent_error: Option<String>,
+    /// The records in its segments that were found to be corrupt or unreadable. They are listed
+    /// until they can be read again, are removed by a repair, or are deleted.
+    pub damaged: Vec<Damaged>,
     /// Number of flushes of its files since the store was opened.
     pub flushes: u64,
     /// Total duration of these flushes, in microseconds.

@@ -141,7 +141,10 @@ impl Scrubber<'_> {
         for position in corrupt {
             match self.repair_range(position) {
                 Ok(()) => drop(self.unrepaired.remove(&position)),
-                Err(error) if self.unrepaired.insert(position) => log::warn!("{error}"),
+                Err(error) if self.unrepaired.insert(position) => {
+                    log::warn!("{error}");
+                    self.node.engine.log().damage().suspect(position..position + 1);
+                }
                 Err(_) => {}
             }
         }

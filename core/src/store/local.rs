@@ -173,6 +173,9 @@ impl LocalStore {
         }
         store.journal.bound_calls();
         announce_losses(&store.engine);
+        for skipped in &store.recovery.skipped {
+            store.engine.log().damage().suspect(skipped.range.clone());
+        }
         Ok(store)
     }
 

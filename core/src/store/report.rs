@@ -7,6 +7,7 @@ use spanlog_engine::base::offsets::NextOffsets;
 use spanlog_engine::directory::retention::{Directory, Usage};
 use spanlog_engine::engine::background::{file_space, index_bytes};
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
+use spanlog_engine::engine::damage::{report_damage, review_damage};
 use spanlog_engine::engine::losses::assigned_end;
 use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::Segment;
@@ -44,6 +45,7 @@ impl LocalStore {
         self.engine.check_open()?;
         self.engine.adopt_returned();
         self.engine.directories().probe_and_recover();
+        review_damage(&self.engine);
         Ok(self.directory_reports())
     }
 
@@ -274,6 +276,7 @@ impl LocalStore {
             flush_time_us: micros(activity.flush_time),
             recent_flush_us: activity.recent_flush_time().map(micros),
             recent_error: activity.recent_error,
+            damaged: report_damage(&self.engine, directory.id),
         }
     }
 }

@@ -13,7 +13,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{DELETIONS, FileKind, IfBad, StoreFile, is_unreadable, with_remedy};
 use spanlog_engine::index::checkpoint::{Floors, OffsetTable, QueueName, decode_losses};
 use spanlog_engine::index::missing::Loss;
-use spanlog_engine::log::read_acknowledged;
+use spanlog_engine::log::{decode_damage, read_acknowledged};
 use spanlog_engine::options::Options as EngineOptions;
 use spanlog_engine::recovery::Survey;
 
@@ -69,6 +69,11 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Expirations => {
             if let Some(bytes) = disk.read(path)? {
                 decode_expirations(&bytes, path)?;
+            }
+        }
+        FileKind::Damage => {
+            if let Some(bytes) = disk.read(path)? {
+                decode_damage(&bytes).map_err(|error| error.at(path))?;
             }
         }
         FileKind::Losses => return losses(path, survey, log.end),

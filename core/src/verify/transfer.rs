@@ -281,6 +281,7 @@ impl<'a> StoreCopy<'a> {
             FileKind::Replication | FileKind::Acknowledged => Ok(()),
             FileKind::Lock | FileKind::Abort | FileKind::Socket | FileKind::Destroying => Ok(()),
             FileKind::Saved | FileKind::Reserve | FileKind::QueueMeta | FileKind::Losses => Ok(()),
+            FileKind::Damage => Ok(()),
         }
     }
 

@@ -12,7 +12,7 @@ use spanlog_engine::disk::{Clock, Disk, OsDisk, is_denied, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::segment::Segment;
 use spanlog_engine::files::{StoreFile, with_remedy};
-use spanlog_engine::log::{Scan, StopReason, written_after};
+use spanlog_engine::log::{DamageList, Scan, StopReason, written_after};
 use spanlog_engine::options::Table;
 use spanlog_engine::recovery::Survey;
 
@@ -81,6 +81,8 @@ pub struct Verification {
     end: Option<Position>,
     /// Gaps in the first of two listings of the directories. Only gaps in both are reported.
     earlier_gaps: Option<Vec<Range<Position>>>,
+    /// The list of the open store, which gets the damaged records.
+    damage: Option<Arc<DamageList>>,
 }
 
 impl Verification {
@@ -125,7 +127,11 @@ impl Verification {
         };
         let limit = || Some(local.engine.log().visible());
         let disk = local.engine.directories().unmonitored_disk();
-        Self::begin(disk, Arc::clone(local.engine.clock()), store.root(), &options, limit)
+        let clock = Arc::clone(local.engine.clock());
+        let begun = Self::begin(disk, clock, store.root(), &options, limit)?;
+        let damage = local.engine.log().damage();
+        damage.doubt_all();
+        Ok(Self { damage: Some(Arc::clone(damage)), ..begun })
     }
 
     fn begin(
@@ -182,6 +188,7 @@ impl Verification {
             start,
             end: None,
             earlier_gaps: first_gaps,
+            damage: None,
             survey: Arc::new(survey),
             options: options.clone(),
             clock,
@@ -372,6 +379,7 @@ impl Verification {
         }
         let end = self.scan.position();
         self.report.add_unreadable(at..end);
+        self.suspect(&(at..end));
         let base = self.base_of(at);
         let finding = Finding::new(FindingKind::Record, damage.path, damage.reason);
         let finding = finding.with_bytes(at.since(base)..end.since(base));
@@ -380,6 +388,13 @@ impl Verification {
         let later = self.survey.snapshot.from(end).map(|segment| segment.base());
         let has_more = later.is_some_and(|base| end <= base && base < self.survey.flushed());
         if next.is_some() || has_more { Ok(()) } else { self.finish_log(end) }
+    }
+
+    fn suspect(&self, positions: &Range<Position>) {
+        let Some(damage) = &self.damage else { return };
+        for (segment, bytes) in self.survey.snapshot.files_in(positions) {
+            damage.suspect(segment.base() + bytes.start..segment.base() + bytes.end);
+        }
     }
 
     fn base_of(&self, position: Position) -> Position {
@@ -464,6 +479,7 @@ impl Verification {
             let finding = Finding::new(kind, segment.path(), text);
             let finding = finding.with_bytes(from.since(segment.base())..segment.len_bytes());
             self.report.add(finding.with_range(from..segment.end()));
+            self.suspect(&(from..segment.end()));
         }
         self.report.add_unreadable(at..segment.end());
         self.scan.continue_at(segment.end());

@@ -314,8 +314,11 @@ fn read_and_close(world: &mut World, path: &Path) -> Checked {
         Err(Stop::Failed(error)) if error.kind() == ErrorKind::Corrupt => {
             world.note(format!("  {error}"));
             ensure!(Damage, error.path().is_some(), "the error names no file: {error}");
-            if health::alarm(&world.owner().inspect()?).is_none() {
-                world.excuse("damage-seems-healthy");
+            let is_reported = health::alarm(&world.owner().inspect()?).is_some();
+            if !is_reported && is_queue {
+                world.excuse("corrupt-queue-seems-healthy");
+            } else {
+                ensure!(Damage, is_reported, "the store seems healthy after {error}");
             }
         }
         Err(Stop::Failed(error)) => world.check_error_has_cause(&error)?,

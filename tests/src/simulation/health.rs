@@ -89,6 +89,7 @@ pub fn alarm(inspection: &Inspection) -> Option<String> {
     reasons.push(inspection.journal_damage.clone());
     for disk in inspection.directories.iter().chain([&inspection.root_disk]) {
         reasons.extend([disk.offline.clone(), disk.recent_error.clone()]);
+        reasons.extend(disk.damaged.iter().map(|damaged| Some(format!("{damaged:?}"))));
     }
     reasons.extend(inspection.offline.iter().map(|range| Some(format!("{range:?} is offline"))));
     reasons.into_iter().flatten().next()

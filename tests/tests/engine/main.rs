@@ -8,6 +8,7 @@ mod bridges;
 mod capacity;
 mod clocks;
 mod corruption;
+mod damage;
 mod delay_levels;
 mod descriptor_failures;
 mod duplicates;

@@ -27,6 +27,7 @@ const KINDS_OF_FILES: Record = &[
     (24, BASELINE),
     (1, "read-only stores learn of expired messages without the journal"),
     (2, "after a crash, the log continues without the disk of its end"),
+    (1, "damage that was found is still reported after a restart"),
 ];
 const OPTIONS: Record =
     &[(74, BASELINE), (2, "reading without a copy is a choice, because it risks SIGBUS")];

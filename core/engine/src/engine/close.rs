@@ -9,6 +9,7 @@ use crate::engine::Engine;
 use crate::engine::backfill::{are_keys_far_behind, is_backfilling};
 use crate::engine::background::{Checkpointer, sync_last_name};
 use crate::engine::deletions::latest_store_ms;
+use crate::engine::damage::{review_damage, save_damage};
 use crate::error::{ErrorKind, Result};
 use crate::files::ABORT;
 use crate::index::condition::WaitCondition;
@@ -58,6 +59,9 @@ impl Engine {
 }
 
 fn persist(engine: &Engine, was_clean: bool, save: impl FnOnce() -> Result<()>) -> Result<()> {
+    // First, because the damage may make the rest fail.
+    review_damage(engine);
+    save_damage(engine);
     engine.log.left_behind().flush_and_report(|| {
         finish_log(engine)?;
         save()?;

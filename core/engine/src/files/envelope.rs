@@ -57,6 +57,8 @@ pub enum Kind {
     Backfill = 10,
     /// A checkpoint in the log.
     LoggedCheckpoint = 11,
+    /// The damaged ranges of the log.
+    Damage = 12,
 }
 
 /// Returns the envelope of a value.

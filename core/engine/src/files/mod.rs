@@ -78,6 +78,9 @@ pub(crate) const BRIDGES: &str = "bridges";
 /// The catalogue of the key index, under `.spanlog/`.
 pub(crate) const CATALOGUE: &str = "keys";
 
+/// The damaged ranges of the log, under `.spanlog/`.
+pub(crate) const DAMAGE: &str = "damage";
+
 /// The messages of the lost ranges, under `.spanlog/`.
 pub(crate) const LOSSES: &str = "losses";
 

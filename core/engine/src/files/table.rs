@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ABORT, ACKNOWLEDGED, AGENT_LOCK, BRIDGES, CATALOGUE, CEILINGS, CHECKPOINT, DELETIONS,
+    ABORT, ACKNOWLEDGED, AGENT_LOCK, BRIDGES, CATALOGUE, CEILINGS, CHECKPOINT, DAMAGE, DELETIONS,
     DESTROYING, EXPIRATIONS, FLOORS, FLOORS_COPY, JOURNAL, KEYS, LOCK, LOSSES, OFFSET_TABLE,
     PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED, SOCKET, WATERMARKS,
 };
@@ -46,6 +46,8 @@ pub enum FileKind {
     Catalogue,
     /// The messages that were lost with their disks.
     Losses,
+    /// The ranges of the log that are corrupt or cannot be read.
+    Damage,
     /// The snapshot of the parked messages: delayed and prepared ones that have not ended.
     Parked,
     /// The progress of all cursors, the state of the host, and the deleted topics.
@@ -156,6 +158,7 @@ impl StoreFile {
         private(FileKind::Bridges, &[BRIDGES], IfBad::Rebuilt),
         private(FileKind::Catalogue, &[CATALOGUE], IfBad::Rebuilt),
         private(FileKind::Losses, &[LOSSES], IfBad::Rebuilt),
+        private(FileKind::Damage, &[DAMAGE], IfBad::Rebuilt),
         private(FileKind::Parked, &[PARKED], IfBad::Rebuilt),
         private(FileKind::Expirations, &[EXPIRATIONS], IfBad::Rebuilt),
         private(FileKind::Reserve, &RESERVE, IfBad::Rebuilt),

@@ -1,7 +1,7 @@
 //! The commit log: its segments, watermarks and locks.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use crate::base::counters::Counters;
 use crate::base::notifier::Notifier;
@@ -16,7 +16,7 @@ use crate::log::ceilings::Ceilings;
 use crate::log::left_behind::LeftBehind;
 use crate::log::stall::Stall;
 use crate::log::tail::Tail;
-use crate::log::{Acks, LogState, Status, Suspects, WatermarksFile, WritePath};
+use crate::log::{Acks, DamageList, LogState, Status, WatermarksFile, WritePath};
 
 /// The commit log of one store. Any thread may use it; appends are serialized.
 ///
@@ -55,8 +55,7 @@ pub struct Log {
     pub(super) gaps_are_lost: AtomicBool,
     /// True for [`WritePath::Staged`]. It can only become false, with both locks held.
     pub(super) is_staged: AtomicBool,
-    /// Set by a caller that repairs corrupt records.
-    pub(crate) suspects: OnceLock<Arc<Suspects>>,
+    pub(crate) damage: Arc<DamageList>,
     /// Decides whether appends use the mapping.
     pub(crate) gauge: WriteGauge,
     /// Slows down appenders that do not wait for their flushes.
@@ -133,13 +132,19 @@ impl Log {
             suspect_tail: AtomicBool::new(recovered.has_untrusted_pages && recovered.flushed < end),
             gaps_are_lost: AtomicBool::new(recovered.gaps_are_lost),
             is_staged: AtomicBool::new(path == WritePath::Staged),
-            suspects: OnceLock::new(),
+            damage: Arc::default(),
             throttle,
             prepare_notifier: Arc::default(),
             found_end: recovered.found_end,
             found_ms: i64::MIN,
             counters: Box::default(),
         }
+    }
+
+    /// Returns the list of damaged ranges.
+    #[must_use]
+    pub fn damage(&self) -> &Arc<DamageList> {
+        &self.damage
     }
 
     /// Returns the state of the log.

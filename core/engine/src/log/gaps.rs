@@ -29,6 +29,8 @@ impl Log {
             }
         }
         drop(segments);
+        // A restore may fill the gaps before the list is reviewed.
+        self.damage.doubt_all();
         // Their disk can be unmounted once the last reader is done.
         for segment in lost {
             segment.set_deleted();

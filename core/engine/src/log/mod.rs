@@ -15,6 +15,7 @@
 //! | `ceilings.rs`, `seal.rs` | bounds for an end that may go missing; ending it on its return |
 //! | `read.rs`, `walk.rs` | reading |
 //! | `recover.rs`, `salvage.rs`, `fill.rs`, `gaps.rs` | finding the end; damaged and lost ranges |
+//! | `damage.rs`, `examine.rs`, `sectors.rs` | the list of damaged ranges, and finding them |
 //! | `copy.rs` | copying a segment to another directory, for all of the following |
 //! | `failover.rs`, `failed_files.rs`, `evacuate.rs` | moving a segment that is not finished |
 //! | `prefix.rs` | a copy that lacks what a dead disk has, and its completion |
@@ -26,7 +27,9 @@ mod appender;
 mod ceilings;
 mod commit_log;
 mod copy;
+mod damage;
 mod evacuate;
+mod examine;
 mod failed_files;
 mod failed_write;
 mod failover;
@@ -42,6 +45,7 @@ mod replica;
 mod salvage;
 mod save;
 mod seal;
+mod sectors;
 mod stall;
 mod state;
 mod tail;
@@ -53,7 +57,9 @@ mod writer;
 
 pub use admission::Purpose;
 pub use commit_log::Log;
+pub use damage::{DamageCause, DamageList, DamagedRange, decode_damage};
 pub use evacuate::end_incomplete_segment;
+pub use examine::{confirm_damage, examine};
 pub use fill::{can_fill, fill, save_bytes, save_file};
 pub use left_behind::LeftBehind;
 pub use read::{LogReader, Span};

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
-use crate::disk::{Hint, Map, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources, refresh_guard};
+use crate::disk::{Hint, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources, refresh_guard};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, SHORT_RECORD_BYTES, Segment, SegmentList};
-use crate::log::{Log, LogState, Suspect, Suspects};
+use crate::log::{DamageList, Log, LogState};
 use crate::record::{MessageView, SIZE_PREFIX_BYTES, check_size};
 
 /// The last bytes of the log are in memory until they are flushed, so they need no check.
@@ -37,7 +37,7 @@ pub struct LogReader {
     resident: Range<Position>,
     /// Index of the mapping of that segment.
     current: usize,
-    suspects: Option<Arc<Suspects>>,
+    damage: Option<Arc<DamageList>>,
 }
 
 #[derive(Debug)]
@@ -102,7 +102,7 @@ impl Log {
             fresh: if is_poisoned { visible.end() } else { self.flushed().max(last_bytes) },
             resident: Position::ZERO..Position::ZERO,
             current: 0,
-            suspects: self.suspects.get().cloned(),
+            damage: Some(Arc::clone(&self.damage)),
         }
     }
 }
@@ -126,20 +126,28 @@ impl LogReader {
             fresh: Position::ZERO,
             resident: Position::ZERO..Position::ZERO,
             current: 0,
-            suspects: None,
+            damage: None,
         }
     }
 
     /// Returns true if corrupt records can be repaired.
     #[must_use]
     pub(crate) fn can_repair(&self) -> bool {
-        self.suspects.is_some()
+        self.damage.as_ref().is_some_and(|damage| damage.suspects.get().is_some())
     }
 
-    /// Has the record at `position` repaired, if that is possible.
+    /// Has the record at `position` examined, and repaired if that is possible.
+    #[cold]
     pub(crate) fn suspect(&self, position: Position) {
-        if let Some(suspects) = &self.suspects {
-            suspects.add(Suspect::Record(position));
+        self.suspect_bytes(position, 1);
+    }
+
+    fn suspect_bytes(&self, position: Position, len: u32) {
+        // The position may be that in a corrupt header.
+        if let Some(damage) = &self.damage
+            && position < self.end()
+        {
+            damage.suspect(position..position + u64::from(len));
         }
     }
 
@@ -197,7 +205,7 @@ impl LogReader {
         if let Some(copies) = &mut self.copies {
             copies.truncate(self.kept);
             let copied = mapped.map().read_into(span.in_map(), copies);
-            copied.map_err(|error| self.read_error(position, error))?;
+            copied.map_err(|error| self.read_error(position, len, error))?;
         }
         Ok(span)
     }
@@ -216,11 +224,11 @@ impl LogReader {
         self.span(position, size)
     }
 
-    /// Returns the `error` of a read in the current segment, and has the record repaired.
+    /// Returns the `error` of a read in the current segment, and has its bytes examined.
     #[cold]
-    fn read_error(&self, position: Position, error: Error) -> Error {
+    fn read_error(&self, position: Position, len: u32, error: Error) -> Error {
         if !is_out_of_resources(&error) {
-            self.suspect(position);
+            self.suspect_bytes(position, len);
         }
         error.at(self.maps[self.current].segment.path())
     }
@@ -302,7 +310,7 @@ impl LogReader {
         let mapped = &self.maps[self.current];
         let at = position - mapped.segment.base();
         let loaded = mapped.map().make_resident(at..at + u64::from(len));
-        loaded.map_err(|error| self.read_error(position, error))?;
+        loaded.map_err(|error| self.read_error(position, len, error))?;
         self.resident = position..position + u64::from(len);
         Ok(())
     }
@@ -373,25 +381,6 @@ impl LogReader {
         }
     }
 
-    /// Returns the unreadable range that begins with an unreadable `record` and extends at least to
-    /// its end. Returns `None` if no byte of the segment is readable, because it is then offline
-    /// and may come back, or if this process lacks the resources to find out.
-    #[must_use]
-    pub(crate) fn unreadable(&self, record: Range<Position>) -> Option<Range<Position>> {
-        let (segment, range) = self.file_at(record.start).ok()?;
-        let map = segment.map().ok()?;
-        let mut end = record.end;
-        let mut step = PAGE_BYTES;
-        while end < range.end {
-            if can_read(&map, end - segment.base())? {
-                return Some(record.start..end);
-            }
-            end = range.end.min(end + step);
-            step *= 2;
-        }
-        if can_read(&map, 0)? { Some(record.start..end) } else { None }
-    }
-
     /// Returns the bytes of a span.
     #[must_use]
     #[inline]
@@ -427,7 +416,11 @@ impl LogReader {
         }
         let (segment, range) = self.file_at(position)?;
         let segment = Arc::clone(segment);
-        let map = segment.map()?;
+        let map = segment.map().inspect_err(|error| {
+            if error.kind() == ErrorKind::Corrupt {
+                self.suspect(position);
+            }
+        })?;
         refresh_guard();
         debug_assert_eq!(map.len_bytes(), segment.len_bytes(), "the whole segment is mapped");
         self.maps.push(Mapped { segment, range, map: Some(PinnedMap::new(map)) });
@@ -438,7 +431,7 @@ impl LogReader {
         Ok(self.file_at(position)?.0)
     }
 
-    fn file_at(&self, position: Position) -> Result<(&Arc<Segment>, Range<Position>)> {
+    pub(super) fn file_at(&self, position: Position) -> Result<(&Arc<Segment>, Range<Position>)> {
         if position < self.start {
             return Err(Error::new(ErrorKind::Gone, "retention deleted that part of the log")
                 .with_offset(position.get())
@@ -460,15 +453,6 @@ impl LogReader {
                 .with_offset(position.get())
                 .with_limit(self.visible.end().get()),
         })
-    }
-}
-
-/// Returns whether the device can read byte `at`, or `None` if this process lacks the resources to
-/// find out.
-fn can_read(map: &Map, at: u64) -> Option<bool> {
-    match map.read_chunk(at..at + 1) {
-        Err(error) if is_out_of_resources(&error) => None,
-        outcome => Some(outcome.is_ok()),
     }
 }
 

@@ -322,7 +322,10 @@ impl<'a> Finder<'a> {
         self.oldest = position;
         let span = match self.batch.reader.record(position) {
             Ok(Some(span)) => span,
-            Ok(None) => return Ok(expected.is_none()),
+            Ok(None) => {
+                self.batch.reader.suspect(position);
+                return Ok(expected.is_none());
+            }
             // No record can be at this position.
             Err(error) if error.kind() == ErrorKind::Invalid => return Ok(expected.is_none()),
             Err(error) => {

@@ -12,7 +12,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::QUEUES;
 use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry, check_backfilled};
 use crate::index::consume_queue::{end_of_placeholders, end_of_unused};
-use crate::log::{LogReader, Suspect};
+use crate::log::{DamagedRange, LogReader, Suspect, confirm_damage};
 use crate::options::OnDamage;
 use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, is_light_topic};
 use crate::record::MIN_RECORD_BYTES;
@@ -111,7 +111,7 @@ pub(super) fn read_with(
             return Ok(Batch::empty(engine, ReadStatus::TooSmall, queue.bounds().min, bounds));
         }
         Err(error) => {
-            if let Some(suspects) = engine.log.suspects.get()
+            if let Some(suspects) = engine.log.damage.suspects.get()
                 && !is_out_of_resources(&error)
             {
                 suspects.add(Suspect::Entry(topic.to_owned(), queue.id(), batch.next));
@@ -321,19 +321,19 @@ impl Batch {
 
     /// Handles a disk error. With [`OnDamage::Skip`], only the first read reports the range.
     fn unreadable(&self, engine: &Engine, entry: IndexEntry, error: Error) -> Result<()> {
-        let mut reported = engine.unreadable.lock();
-        if reported.iter().any(|range| range.contains(&entry.position)) {
+        if engine.log.damage.is_announced(entry.position) {
             return Ok(());
         }
         // If the batch already has messages, the next read reports the error.
         if engine.options.on_damage != OnDamage::Skip || !self.is_empty() {
             return Err(error);
         }
-        let Some(range) = self.reader.unreadable(entry.position..entry.end()) else {
+        let Some(DamagedRange { positions, .. }) = confirm_damage(&engine.log, entry.position)
+        else {
             return Err(error);
         };
-        reported.push(range.clone());
-        Err(error.with_range(range.start.get()..range.end.get()))
+        engine.log.damage.announce(entry.position);
+        Err(error.with_range(positions.start.get()..positions.end.get()))
     }
 
     /// Handles a missing index entry. Gaps in a queue have filler entries, so this is corruption.

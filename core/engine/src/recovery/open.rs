@@ -403,6 +403,7 @@ impl Survey {
             store_host: options.store_host,
         };
         // The log wakes this step when it begins a segment.
+        let probe = Arc::clone(&log.damage.notifier);
         let prepare = Arc::clone(&log.prepare_notifier);
         let clean = Arc::clone(&self.directories.shortage().notifier);
         Engine {
@@ -417,12 +418,11 @@ impl Survey {
             queues: self.queues,
             directories: self.directories,
             checkpoints,
-            unreadable: Mutex::default(),
             losses: Losses::default(),
             unlogged: Unlogged::default(),
             waiting: Waiters::default(),
             tail_interest: Interest::default(),
-            notifiers: Notifiers { clean, prepare, ..Notifiers::default() },
+            notifiers: Notifiers { probe, clean, prepare, ..Notifiers::default() },
             root: self.root,
             disk: self.disk,
             clock: Arc::clone(clock),

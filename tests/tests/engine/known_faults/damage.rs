@@ -259,28 +259,27 @@ fn retention_continues_while_a_parked_message_is_offline() {
 }
 
 #[test]
-fn damage_that_a_read_has_met_is_reported() {
+fn a_corrupt_index_entry_that_a_read_has_met_is_reported() {
     let disk = Arc::new(MemDisk::new());
+    append(&open(&disk, options()).unwrap(), 0..60);
     let store = open(&disk, options()).unwrap();
-    append(&store, 0..60);
-    store.flush().unwrap();
-    disk.flip(&store.segments().unwrap()[0].path, 90, 0x10).unwrap();
+    let (queue, _) = files(disk.as_ref(), &Path::new(ROOT).join("consumequeue")).remove(0);
+    disk.flip(&queue, 5 * 20 + 7, 0x10).unwrap();
     assert_eq!(survivors(&store).errors.len(), 1);
-    known_fault("damage-seems-healthy", has_alarm(&store));
+    // The records are intact, and must not be blamed.
+    assert!(store.disks().unwrap().iter().all(|disk| disk.damaged.is_empty()));
+    known_fault("corrupt-queue-seems-healthy", has_alarm(&store));
 }
 
 #[test]
-fn a_bad_sector_is_reported_as_long_as_it_is_bad() {
-    let machine = Machine::default();
-    let store = machine.open(options());
-    append(&store, 0..60);
-    store.flush().unwrap();
-    store.wait_indexed().unwrap();
-    let bad_sector = Some((store.segments().unwrap().remove(1).path, 0));
-    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
-    assert!(!survivors(&store).errors.is_empty() && has_alarm(&store));
-    machine.probe_after(&store, 60_000);
-    known_fault("bad-sector-is-forgotten", has_alarm(&store));
+fn damage_that_another_process_has_met_is_reported() {
+    let disk = Arc::new(MemDisk::new());
+    append(&open(&disk, options()).unwrap(), 0..60);
+    let store = open(&disk, options()).unwrap();
+    let reader = open(&disk, options().read_only(true)).unwrap();
+    disk.flip(&store.segments().unwrap()[0].path, 90, 0x10).unwrap();
+    assert!(survivors(&reader).errors.len() == 1 && has_alarm(&reader));
+    known_fault("owner-misses-damage-of-others", has_alarm(&store));
 }
 
 /// Returns the disk of a closed store with one message that has a key and an id, and the file of

@@ -389,6 +389,16 @@ impl Segment {
         Ok(file)
     }
 
+    /// Opens the file for reading, whatever its length is now. The segment does not keep it open.
+    pub(crate) fn open_as_it_is(&self) -> Result<Arc<dyn File>> {
+        match self.open_file(Access::Read) {
+            Err(error) if error.kind() == ErrorKind::Corrupt => {
+                self.disk.open(&self.path, Access::Read)
+            }
+            opened => opened,
+        }
+    }
+
     /// Opens the file. If this fails, tries again read-only, since the disk may have become
     /// read-only.
     fn open_or_read_only(&self) -> Result<(Arc<dyn File>, Access)> {

@@ -51,13 +51,13 @@ impl<'a> RawLog<'a> {
     /// Announces that the caller repairs corrupt records. Returns where readers report them.
     #[must_use]
     pub fn collect_suspects(&self) -> Arc<Suspects> {
-        Arc::clone(self.log.suspects.get_or_init(Arc::default))
+        Arc::clone(self.log.damage.suspects.get_or_init(Arc::default))
     }
 
     /// Returns the result of [`RawLog::collect_suspects`], if that was called.
     #[must_use]
     pub fn suspects(&self) -> Option<&'a Arc<Suspects>> {
-        self.log.suspects.get()
+        self.log.damage.suspects.get()
     }
 
     /// Returns the visible bytes of `range`, but none past the end of a segment.
@@ -212,7 +212,7 @@ impl<'a> RawLog<'a> {
     /// from the log then waits for that, because a wrong result would outlast the repair.
     #[must_use]
     pub fn expects_repair(&self) -> bool {
-        match self.log.suspects.get() {
+        match self.log.damage.suspects.get() {
             Some(suspects) => !suspects.has_unrepaired(),
             None => self.log.acks.are_required(),
         }
@@ -236,6 +236,7 @@ impl<'a> RawLog<'a> {
         let range = position..position + bytes.len() as u64;
         assert!(range.end <= segment.end().min(reader.end()), "only durable bytes are replaced");
         segment.file()?.write_at(position - segment.base(), bytes)?;
+        self.log.damage.doubt_all();
         segment.sync_bytes(range)
     }
 }

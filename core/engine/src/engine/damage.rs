@@ -1,0 +1,110 @@
+//! Keeps the list of damage in agreement with the log, saves it and reports it (decision 119).
+
+use std::path::PathBuf;
+
+use crate::directory::BoundedRoot;
+use crate::disk::Disk;
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::files::{DAMAGE, is_unreadable, private_dir};
+use crate::log::{DamageCause, Damaged, LogState, examine};
+
+/// A review begins no examination after this time, in milliseconds. The next one continues.
+const REVIEW_MS: i64 = 500;
+
+/// Examines the suspects and the ranges that are due, and forgets those that the log no longer has.
+pub fn review_damage(engine: &Engine) {
+    let log = &engine.log;
+    if let Err(error) = load(engine) {
+        log::debug!("cannot read the list of damage yet: {error}");
+    }
+    let start_ms = engine.clock.steady_ms();
+    while engine.clock.steady_ms() - start_ms < REVIEW_MS
+        && let Some(positions) = log.damage.next_due(start_ms)
+    {
+        let began_ms = engine.clock.steady_ms();
+        let took_ms = match examine(log, positions.clone(), &mut |_| {}) {
+            Ok(()) => engine.clock.steady_ms() - began_ms,
+            Err(error) => {
+                log::debug!("cannot examine the records at {}: {error}", positions.start);
+                0
+            }
+        };
+        log.damage.postpone(&positions, engine.clock.steady_ms(), took_ms);
+    }
+    let reader = log.reader();
+    let knows_end = !log.status.is(LogState::EndMissing);
+    log.damage.forget(|position| {
+        let is_truncated = knows_end && position >= log.appended();
+        position < reader.start() || is_truncated || reader.lost_range(position).is_some()
+    });
+    if log.damage.take_healed() {
+        engine.losses.count_change();
+        engine.notify_waiters();
+    }
+}
+
+/// Reads the file once. A read-only store follows it, and leaves its examination to the writer:
+/// monitoring must not read a bad sector at each scrape.
+fn load(engine: &Engine) -> Result<()> {
+    let is_writer = !engine.options.read_only;
+    if is_writer && engine.log.damage.is_loaded() || !has_root(engine) {
+        return Ok(());
+    }
+    let bytes = match engine.disk.read(&path(engine)) {
+        // Like any other invalid content, this is replaced.
+        Err(_) if is_unreadable(engine.disk.as_ref(), &path(engine)) => vec![0],
+        read => read?.unwrap_or_default(),
+    };
+    let due_ms = if is_writer { Some(i64::MIN) } else { None };
+    engine.log.damage.load(bytes, due_ms, engine.directories.segment_len());
+    Ok(())
+}
+
+/// Saves the list if it has changed. It can be found again, so this neither uses the reserve of a
+/// full root nor waits for a frozen one. Requires: no other thread saves it.
+pub(crate) fn save_damage(engine: &Engine) {
+    if engine.options.read_only || !has_root(engine) {
+        return;
+    }
+    let saved = engine.log.damage.save(|bytes| {
+        let bounded = BoundedRoot::of(&engine.directories);
+        let disk: &dyn Disk = bounded.as_ref().map_or(engine.disk.as_ref(), |root| root);
+        let path = path(engine);
+        if !bytes.is_empty() {
+            return disk.replace(&path, bytes);
+        }
+        if disk.stat(&path)?.is_some() { disk.remove(&path) } else { Ok(()) }
+    });
+    if let Err(error) = saved {
+        log::debug!("cannot save the list of damage yet: {error}");
+    }
+}
+
+/// Returns the damaged ranges in the segments of the directory with this id.
+#[must_use]
+pub fn report_damage(engine: &Engine, directory: u64) -> Vec<Damaged> {
+    let snapshot = engine.log.snapshot();
+    let mut report = Vec::new();
+    for range in engine.log.damage.ranges() {
+        if let Some((segment, _)) = snapshot.file_at(range.positions.start)
+            && segment.directory() == directory
+        {
+            let reason = match range.cause {
+                DamageCause::Corrupt => "the records are corrupt",
+                DamageCause::Unreadable => "the disk cannot read a sector",
+            };
+            let path = segment.path().to_owned();
+            report.push(Damaged { range: range.positions, path, reason: reason.to_owned() });
+        }
+    }
+    report
+}
+
+fn has_root(engine: &Engine) -> bool {
+    engine.directories.drives().root_failure().is_none()
+}
+
+fn path(engine: &Engine) -> PathBuf {
+    private_dir(&engine.root).join(DAMAGE)
+}

@@ -1,0 +1,311 @@
+//! The list of the damaged ranges of the log (decision 119).
+//!
+//! A caller that fails to read a record only *suspects* it: its index entry may be wrong, or the
+//! error may pass. `examine.rs` reads the bytes again, and nothing else lists or clears a range.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::notifier::Notifier;
+use crate::base::offsets::Position;
+use crate::base::sync::Mutex;
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::envelope::{self, Kind};
+use crate::log::{Suspect, Suspects};
+
+/// With more ranges than this, the closest ones of a segment are joined. Further suspects are
+/// forgotten, and readers report them again.
+const MAX_RANGES: usize = 1024;
+
+/// The pause between two examinations of a range doubles up to a limit. In milliseconds.
+const FIRST_PAUSE_MS: i64 = 1000;
+const MAX_PAUSE_MS: i64 = 60_000;
+
+/// A hard disk may need seconds to give up on a sector, and serves nothing else meanwhile. So the
+/// pause is at least this multiple of the time that the last examination took.
+const REST_FACTOR: i64 = 100;
+
+/// Why a range is damaged. The order is on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DamageCause {
+    /// Its bytes are not valid records.
+    Corrupt,
+    /// Its disk works, but fails to read some of its sectors. They may become readable again.
+    Unreadable,
+}
+
+/// Records of one segment that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamagedRange {
+    /// From the first of them to the next valid record.
+    pub positions: Range<Position>,
+    /// What is wrong with them.
+    pub cause: DamageCause,
+}
+
+#[derive(Debug)]
+struct Listed {
+    range: DamagedRange,
+    /// The steady time of its next examination, or `None` if that is left to the writing process.
+    due_ms: Option<i64>,
+    pause_ms: i64,
+    /// A read with `on_damage=skip` has reported it.
+    is_announced: bool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// In order, without overlaps.
+    listed: Vec<Listed>,
+    suspected: Vec<Range<Position>>,
+    /// The content of the file, once it was read. Empty if there is none.
+    saved: Option<Vec<u8>>,
+    /// Records have become readable, and their consumers do not know yet.
+    has_healed: bool,
+}
+
+/// That list. Thread-safe.
+#[derive(Debug, Default)]
+pub struct DamageList {
+    state: Mutex<State>,
+    /// Wakes the step that examines suspects and saves the list.
+    pub(crate) notifier: Arc<Notifier>,
+    /// Set by a caller that repairs corrupt records.
+    pub(crate) suspects: OnceLock<Arc<Suspects>>,
+}
+
+impl DamageList {
+    /// Has the records at `positions` examined, and repaired if that is possible. Uses no disk.
+    #[cold]
+    pub fn suspect(&self, positions: Range<Position>) {
+        if let Some(suspects) = self.suspects.get() {
+            suspects.add(Suspect::Record(positions.start));
+        }
+        let state = &mut *self.state.lock();
+        let listed = state.listed.iter().map(|listed| &listed.range.positions);
+        let is_known = listed.chain(&state.suspected).any(|known| covers(known, &positions));
+        if !is_known && state.suspected.len() < MAX_RANGES {
+            state.suspected.push(positions);
+            self.notifier.notify_always();
+        }
+    }
+
+    /// Has all ranges examined again, because their bytes may have changed.
+    pub fn doubt_all(&self) {
+        for listed in &mut self.state.lock().listed {
+            listed.due_ms = Some(i64::MIN);
+            self.notifier.notify_always();
+        }
+    }
+
+    /// Returns the ranges in order.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<DamagedRange> {
+        self.state.lock().listed.iter().map(|listed| listed.range.clone()).collect()
+    }
+
+    /// Returns the range that contains `position`.
+    #[must_use]
+    pub fn find(&self, position: Position) -> Option<DamagedRange> {
+        self.state.lock().find(position).map(|listed| listed.range.clone())
+    }
+
+    /// Returns true if [`DamageList::announce`] was called for the range at `position`.
+    pub(crate) fn is_announced(&self, position: Position) -> bool {
+        self.state.lock().find(position).is_some_and(|listed| listed.is_announced)
+    }
+
+    /// Records that a reader was told of the range at `position`.
+    pub(crate) fn announce(&self, position: Position) {
+        if let Some(listed) = self.state.lock().find(position) {
+            listed.is_announced = true;
+        }
+    }
+
+    /// Returns the next positions to examine at a steady time.
+    pub(crate) fn next_due(&self, now_ms: i64) -> Option<Range<Position>> {
+        let state = self.state.lock();
+        let due = state.listed.iter().find(|one| one.due_ms.is_some_and(|due_ms| due_ms <= now_ms));
+        state.suspected.first().or(due.map(|listed| &listed.range.positions)).cloned()
+    }
+
+    /// Ends the examination of `positions`, whether or not it had a result.
+    pub(crate) fn postpone(&self, positions: &Range<Position>, now_ms: i64, took_ms: i64) {
+        let mut state = self.state.lock();
+        state.suspected.retain(|suspected| suspected != positions);
+        for listed in &mut state.listed {
+            if overlap(&listed.range.positions, positions) {
+                listed.pause_ms = (2 * listed.pause_ms).clamp(FIRST_PAUSE_MS, MAX_PAUSE_MS);
+                listed.due_ms = Some(now_ms + listed.pause_ms.max(REST_FACTOR * took_ms));
+            }
+        }
+    }
+
+    /// Replaces what is known about the positions that were `examined` by what was `found` there.
+    pub(super) fn replace(
+        &self,
+        examined: &Range<Position>,
+        found: &[DamagedRange],
+        segment_len: u64,
+    ) {
+        let mut state = self.state.lock();
+        state.suspected.retain(|suspected| !covers(examined, suspected));
+        let is_examined = |listed: &mut Listed| overlap(&listed.range.positions, examined);
+        let mut old: Vec<_> = state.listed.extract_if(.., is_examined).collect();
+        let mut new = Vec::new();
+        for range in found {
+            match old.iter().position(|listed| listed.range == *range) {
+                Some(at) => state.listed.push(old.swap_remove(at)),
+                None => new.push(range.clone()),
+            }
+        }
+        let is_changed = !old.is_empty() || !new.is_empty();
+        let pause_ms = old.iter().map(|listed| listed.pause_ms).max().unwrap_or(0);
+        for Listed { range: DamagedRange { positions, cause }, .. } in old {
+            state.has_healed |= !found.iter().any(|range| covers(&range.positions, &positions));
+            let rest = [positions.start..examined.start, examined.end..positions.end];
+            new.extend(rest.map(|positions| DamagedRange { positions, cause }));
+        }
+        for range in new.into_iter().filter(|range| !range.positions.is_empty()) {
+            let due_ms = Some(i64::MIN);
+            state.listed.push(Listed { range, due_ms, pause_ms, is_announced: false });
+        }
+        state.sort_and_limit(segment_len);
+        if is_changed {
+            self.notifier.notify_always();
+        }
+    }
+
+    /// Forgets the ranges that begin where the log no longer has records.
+    pub(crate) fn forget(&self, is_gone: impl Fn(Position) -> bool) {
+        self.state.lock().listed.retain(|listed| !is_gone(listed.range.positions.start));
+    }
+
+    /// Returns true if records have become readable since the last call.
+    pub(crate) fn take_healed(&self) -> bool {
+        std::mem::take(&mut self.state.lock().has_healed)
+    }
+
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.state.lock().saved.is_some()
+    }
+
+    /// Adds the ranges of a file with these `bytes`, to be examined at `due_ms`.
+    pub(crate) fn load(&self, bytes: Vec<u8>, due_ms: Option<i64>, segment_len: u64) {
+        let mut ranges = decode_damage(&bytes).unwrap_or_default();
+        let mut state = self.state.lock();
+        state.saved = Some(bytes);
+        state.listed.retain(|listed| listed.due_ms.is_some());
+        ranges.retain(|DamagedRange { positions, .. }| {
+            positions.start.get() / segment_len == (positions.end.get() - 1) / segment_len
+                && !state.listed.iter().any(|listed| overlap(&listed.range.positions, positions))
+        });
+        for range in ranges {
+            state.listed.push(Listed { range, due_ms, pause_ms: 0, is_announced: false });
+        }
+        state.sort_and_limit(segment_len);
+    }
+
+    /// Calls `write` with the new content of the file, if that was loaded and has changed.
+    pub(crate) fn save(&self, write: impl FnOnce(&[u8]) -> Result<()>) -> Result<()> {
+        let ranges = self.ranges();
+        let bytes =
+            if ranges.is_empty() { Vec::new() } else { envelope::encode(Kind::Damage, &ranges) };
+        if self.state.lock().saved.as_ref().is_some_and(|saved| *saved != bytes) {
+            write(&bytes)?;
+            self.state.lock().saved = Some(bytes);
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    fn find(&mut self, position: Position) -> Option<&mut Listed> {
+        let at = self.listed.partition_point(|listed| listed.range.positions.end <= position);
+        self.listed.get_mut(at).filter(|listed| listed.range.positions.contains(&position))
+    }
+
+    /// Leaves at most [`MAX_RANGES`], or one for each segment.
+    fn sort_and_limit(&mut self, segment_len: u64) {
+        self.listed.sort_by_key(|listed| listed.range.positions.start);
+        let segment = |range: &DamagedRange| range.positions.start.get() / segment_len;
+        let mut distance = 1;
+        while self.listed.len() > MAX_RANGES && distance < 2 * segment_len {
+            self.listed.dedup_by(|Listed { range: next, .. }, Listed { range, .. }| {
+                let is_close = segment(range) == segment(next)
+                    && next.positions.start - range.positions.end < distance;
+                if is_close {
+                    range.extend_over(next);
+                }
+                is_close
+            });
+            distance *= 2;
+        }
+    }
+}
+
+impl DamagedRange {
+    pub(super) fn extend_over(&mut self, next: &Self) {
+        self.positions.end = next.positions.end;
+        self.cause = self.cause.max(next.cause);
+    }
+}
+
+fn covers(outer: &Range<Position>, inner: &Range<Position>) -> bool {
+    outer.start <= inner.start && inner.end <= outer.end
+}
+
+pub(super) fn overlap<T: Ord>(one: &Range<T>, other: &Range<T>) -> bool {
+    one.start < other.end && other.start < one.end
+}
+
+/// Decodes the file of the list (`FORMAT.md`, section 9).
+///
+/// # Errors
+/// `Corrupt` or `Version`.
+pub fn decode_damage(bytes: &[u8]) -> Result<Vec<DamagedRange>> {
+    let ranges: Vec<DamagedRange> = envelope::decode(Kind::Damage, bytes)?;
+    let mut end = Position::ZERO;
+    for DamagedRange { positions, .. } in &ranges {
+        if positions.start < end || positions.is_empty() || positions.end > Position::MAX_STORED {
+            return Err(Error::new(ErrorKind::Corrupt, "the list of damage has an invalid range"));
+        }
+        end = positions.end;
+    }
+    Ok(ranges)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn range(start: u64, end: u64) -> DamagedRange {
+        let positions = Position::new(start)..Position::new(end);
+        DamagedRange { positions, cause: DamageCause::Unreadable }
+    }
+
+    #[test]
+    fn the_encoding_is_pinned_and_checked() {
+        let bytes = envelope::encode(Kind::Damage, &vec![range(5, 300)]);
+        assert_eq!(bytes[4..bytes.len() - 4], [12, 1, 0, 0, 0, 5, 1, 5, 0xac, 2, 1]);
+        assert_eq!(decode_damage(&bytes).unwrap(), [range(5, 300)]);
+        for bad in [vec![range(5, 5)], vec![range(5, 9), range(8, 10)], vec![range(0, u64::MAX)]] {
+            assert!(decode_damage(&envelope::encode(Kind::Damage, &bad)).is_err());
+        }
+    }
+
+    #[test]
+    fn a_full_list_loses_detail_but_no_damage() {
+        let list = DamageList::default();
+        let found: Vec<_> = (0..3000).map(|at| range(at * 100, at * 100 + 1 + at % 90)).collect();
+        list.replace(&range(0, 300_000).positions, &found, 1000);
+        assert!(list.ranges().len() <= MAX_RANGES);
+        for DamagedRange { positions, .. } in found {
+            let listed = list.find(positions.start).unwrap().positions;
+            assert!(covers(&listed, &positions));
+            assert_eq!(listed.start.get() / 1000, listed.end.get() / 1000);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Reads a segment around its bad sectors, and tells those from a disk that fails as a whole.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::directory::Directories;
+use crate::disk::{PAGE_BYTES, is_device_error};
+use crate::error::Result;
+use crate::files::segment::Segment;
+use crate::log::damage::overlap;
+
+/// The number of places at which a file is read to test its disk.
+const SAMPLES: u64 = 8;
+
+/// After so many bad bytes, a read that fails is no longer repeated sector by sector.
+const MAX_LOCATED_BYTES: u64 = 4 << 20;
+
+/// The file of a segment. All ranges are offsets in it. No call waits for a disk that hangs.
+#[derive(Debug)]
+pub(super) struct Sectors {
+    directories: Arc<Directories>,
+    pub(super) segment: Arc<Segment>,
+    /// What could not be read, in order. It is not tried again.
+    pub(super) bad: Vec<Range<u64>>,
+}
+
+impl Sectors {
+    pub(super) fn new(directories: &Arc<Directories>, segment: &Arc<Segment>) -> Self {
+        Self { directories: Arc::clone(directories), segment: Arc::clone(segment), bad: Vec::new() }
+    }
+
+    pub(super) fn bad_bytes(&self) -> u64 {
+        self.bad.iter().map(|range| range.end - range.start).sum()
+    }
+
+    pub(super) fn has_bad(&self, range: &Range<u64>) -> bool {
+        let at = self.bad.partition_point(|bad| bad.end <= range.start);
+        self.bad.get(at).is_some_and(|bad| overlap(bad, range))
+    }
+
+    /// Returns the bytes of `range`, with zeros for the bad sectors.
+    ///
+    /// # Errors
+    /// Those that are not about single sectors.
+    pub(super) fn read(&mut self, range: Range<u64>) -> Result<Vec<u8>> {
+        // The system reads whole pages.
+        let start = range.start / PAGE_BYTES * PAGE_BYTES;
+        let end = range.end.next_multiple_of(PAGE_BYTES).min(self.segment.len_bytes());
+        let mut bytes = Vec::new();
+        if !self.has_bad(&range) {
+            let error = match self.read_exactly(range.clone())? {
+                Ok(bytes) => return Ok(bytes),
+                Err(error) => error,
+            };
+            if !self.samples(self.segment.len_bytes()).any(|outcome| outcome.is_ok()) {
+                return Err(error);
+            }
+            if self.bad_bytes() >= MAX_LOCATED_BYTES {
+                self.add_bad(start..end);
+            }
+        }
+        for at in (start..end).step_by(PAGE_BYTES as usize) {
+            let sector = at..end.min(at + PAGE_BYTES);
+            if !self.has_bad(&sector) {
+                match self.read_exactly(sector.clone())? {
+                    Ok(read) => bytes.extend(read),
+                    Err(_) => self.add_bad(sector.clone()),
+                }
+            }
+            bytes.resize((sector.end - start) as usize, 0);
+        }
+        bytes.truncate((range.end - start) as usize);
+        Ok(bytes.split_off((range.start - start) as usize))
+    }
+
+    fn add_bad(&mut self, range: Range<u64>) {
+        let at = self.bad.partition_point(|bad| bad.start < range.start);
+        self.bad.insert(at, range);
+    }
+
+    /// Reads sectors before `end` that are far apart, and not known to be bad.
+    fn samples(&self, end: u64) -> impl Iterator<Item = Result<Vec<u8>>> {
+        let places = (0..SAMPLES).map(move |number| end / SAMPLES * number).map(|at| at..at + 1);
+        places.filter(|place| !self.has_bad(place)).map(|place| self.read_exactly(place)?)
+    }
+
+    /// The inner error is that of the device. Bytes that were cut off the file are zeros.
+    fn read_exactly(&self, range: Range<u64>) -> Result<Result<Vec<u8>>> {
+        let segment = Arc::clone(&self.segment);
+        self.directories.drives().call_to_read(segment.directory(), move || {
+            let file = segment.open_as_it_is()?;
+            let mut bytes = vec![0; (range.end - range.start) as usize];
+            let start = range.start.min(file.len_bytes());
+            let len = range.end.min(file.len_bytes()) - start;
+            match file.read_at(start, &mut bytes[..len as usize]) {
+                Err(error) if is_device_error(&error) => Ok(Err(error)),
+                outcome => outcome.map(|()| Ok(bytes)),
+            }
+        })
+    }
+}

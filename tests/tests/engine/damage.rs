@@ -1,0 +1,207 @@
+//! The list of damage, and what a corrupt record or a bad sector costs.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use spanlog::internal::disk::Disk;
+use spanlog::repair::{RepairPlan, Verification};
+use spanlog::report::Damaged;
+use spanlog::{Message, Options, Position, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::{Conditions, Failure, Fault, Operation};
+use spanlog_tests::machine::Machine;
+use spanlog_tests::small_store::{self, ROOT, TOPIC, open};
+
+const FILE: &str = "/store/.spanlog/damage";
+const COUNT: u64 = 40;
+const HOUR_MS: i64 = 3_600_000;
+const PAGE_BYTES: u64 = 4096;
+const SEGMENT_BYTES: u64 = 8 * PAGE_BYTES;
+
+fn options() -> Options {
+    small_store::options().segment_size(SEGMENT_BYTES)
+}
+
+/// A store whose second segment gets damaged.
+struct Subject {
+    machine: Machine,
+    store: Store,
+    path: PathBuf,
+    /// The positions of the record at each queue offset.
+    records: Vec<std::ops::Range<Position>>,
+}
+
+impl Subject {
+    fn new() -> Self {
+        Self::with(&options())
+    }
+
+    fn with(options: &Options) -> Self {
+        let machine = Machine::default();
+        let store = machine.open(options.clone());
+        let mut records = Vec::new();
+        for number in 0..COUNT {
+            let id = number.to_string();
+            let receipt = store.append(&Message::new(TOPIC, 0, &[7; 2300]).id(&id)).unwrap();
+            records.push(receipt.position..receipt.end);
+        }
+        let path = store.segments().unwrap().remove(1).path;
+        store.close().unwrap();
+        Self { store: machine.open(options.clone()), machine, path, records }
+    }
+
+    /// Makes a sector unreadable, and returns the offsets of the messages that it touches.
+    fn spoil_sector(&self, number: u64) -> Vec<u64> {
+        let bad_sector = Some((self.path.clone(), number * PAGE_BYTES));
+        self.machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+        let start = Position::new(SEGMENT_BYTES + number * PAGE_BYTES);
+        let is_touched = |offset: &u64| {
+            let record = &self.records[*offset as usize];
+            record.start < start + PAGE_BYTES && start < record.end
+        };
+        (0..COUNT).filter(is_touched).collect()
+    }
+
+    /// Flips a bit in a byte of the message with the offset 20.
+    fn flip(&self, byte: u64) {
+        self.machine
+            .mem
+            .flip(&self.path, self.records[20].start.get() - SEGMENT_BYTES + byte, 1)
+            .unwrap();
+    }
+
+    /// Returns the offsets of the messages that a store lists as damaged.
+    fn listed(&self, store: &Store) -> Vec<u64> {
+        let damaged = damaged(store);
+        let is_listed = |offset: &u64| {
+            damaged.iter().any(|one| one.range.contains(&self.records[*offset as usize].start))
+        };
+        (0..COUNT).filter(is_listed).collect()
+    }
+
+    fn probe_after(&self, time_ms: i64) {
+        self.machine.probe_after(&self.store, time_ms);
+    }
+
+    fn has_file(&self) -> bool {
+        self.machine.mem.stat(Path::new(FILE)).unwrap().is_some()
+    }
+}
+
+fn damaged(store: &Store) -> Vec<Damaged> {
+    store.disks().unwrap().into_iter().flat_map(|disk| disk.damaged).collect()
+}
+
+/// Reads all messages, and returns the offsets of those that fail.
+fn unreadable(store: &Store) -> Vec<u64> {
+    let fails = |offset: &u64| {
+        let one = ReadLimits::new().max_messages(1);
+        let batch = store.read(TOPIC, 0, QueueOffset::new(*offset), one);
+        !batch.is_ok_and(|batch| batch.get(0).unwrap().decode_verified().is_ok())
+    };
+    (0..COUNT).filter(fails).collect()
+}
+
+#[test]
+fn a_corrupt_record_is_reported_for_its_directory_until_it_is_repaired() {
+    // In the size, the position and the body.
+    for byte in [3, 35, 100] {
+        let subject = Subject::new();
+        let Subject { machine, store, .. } = &subject;
+        subject.flip(byte);
+        assert_eq!(unreadable(store), [20]);
+        store.close().unwrap();
+        let reader = machine.open(options().read_only(true));
+        let inspection = reader.inspect().unwrap();
+        let disks = inspection.directories.iter().chain([&inspection.root_disk]);
+        assert_eq!(disks.map(|disk| disk.damaged.len()).collect::<Vec<_>>(), [0, 1, 0, 0]);
+        assert_eq!(damaged(&machine.open(options()))[0].range, subject.records[20]);
+
+        let clock = Arc::clone(&machine.clock);
+        let mut verification =
+            Verification::on(machine.disk.clone(), clock, ROOT, &options()).unwrap();
+        verification.run().unwrap();
+        RepairPlan::of(&verification).unwrap().apply().unwrap();
+        assert!(damaged(&reader).is_empty() && !subject.has_file());
+    }
+}
+
+#[test]
+fn a_bad_sector_is_reported_as_long_as_it_is_bad() {
+    for sector in 0..8 {
+        let subject = Subject::new();
+        let touched = subject.spoil_sector(sector);
+        assert_eq!(unreadable(&subject.store), touched);
+        for _ in 0..2 {
+            subject.probe_after(HOUR_MS);
+            assert_eq!(subject.listed(&subject.store), touched);
+        }
+        subject.machine.end_faults();
+        subject.probe_after(HOUR_MS);
+        assert!(damaged(&subject.store).is_empty() && !subject.has_file());
+    }
+}
+
+#[test]
+fn a_verification_lists_damage_and_retention_ends_it() {
+    let subject = Subject::new();
+    subject.flip(100);
+    Verification::of(&subject.store).unwrap().run().unwrap();
+    assert_eq!(subject.listed(&subject.store), [20]);
+    let touched = [subject.spoil_sector(1), vec![20]].concat();
+    Verification::of(&subject.store).unwrap().run().unwrap();
+    subject.probe_after(0);
+    assert_eq!(subject.listed(&subject.store), touched);
+    subject.store.trim(Position::new(2 * SEGMENT_BYTES)).unwrap();
+    subject.probe_after(0);
+    assert!(damaged(&subject.store).is_empty() && !subject.has_file());
+}
+
+#[test]
+fn damage_in_a_long_segment_is_located() {
+    let machine = Machine::default();
+    let store = machine.open(options().segment_size(1 << 20));
+    let body = vec![7; 100_000];
+    let append = |_| store.append(&Message::new(TOPIC, 0, &body)).unwrap();
+    let receipts = [(); 5].map(append);
+    store.wait_indexed().unwrap();
+    let path = store.segments().unwrap().remove(0).path;
+    machine.mem.flip(&path, receipts[3].position.get() + 2, 1).unwrap();
+    store.read(TOPIC, 0, QueueOffset::new(3), ReadLimits::new()).unwrap_err();
+    assert_eq!(damaged(&store)[0].range, receipts[3].position..receipts[3].end);
+}
+
+#[test]
+fn a_dead_disk_neither_adds_damage_nor_ends_it() {
+    let subject = Subject::new();
+    subject.flip(100);
+    unreadable(&subject.store);
+    subject.probe_after(0);
+    subject.machine.shut_down(Path::new("/d1"));
+    assert!(unreadable(&subject.store).len() > 5);
+    subject.probe_after(HOUR_MS);
+    assert_eq!(subject.listed(&subject.store), [20]);
+}
+
+#[test]
+fn the_list_is_saved_once_the_root_has_room_and_outlives_a_power_failure() {
+    let subject = Subject::new();
+    let Subject { machine, store, .. } = &subject;
+    subject.flip(100);
+    unreadable(store);
+    let operation = Some(Operation::Replace);
+    machine.disk.fail(Fault { operation, nth: 1, failure: Failure::Full, persistent: true });
+    subject.probe_after(0);
+    assert!(subject.listed(store) == [20] && !subject.has_file());
+    machine.end_faults();
+    subject.probe_after(0);
+    let store = open(&Arc::new(machine.mem.crash(&mut || false)), options()).unwrap();
+    assert_eq!(subject.listed(&store), [20]);
+}
+
+#[test]
+fn a_corrupt_list_is_discarded() {
+    let subject = Subject::new();
+    subject.machine.mem.write(Path::new(FILE), b"corrupt");
+    subject.probe_after(0);
+    assert!(damaged(&subject.store).is_empty() && !subject.has_file());
+}

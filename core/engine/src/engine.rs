@@ -220,7 +220,7 @@ impl Engine {
         &self.indexer
     }
 
-    /// Returns a number that changes whenever segments are abandoned or restored.
+    /// Returns a number that changes whenever segments are abandoned or restored, or damage ends.
     #[inline]
     #[must_use]
     pub fn losses_version(&self) -> u64 {

@@ -351,6 +351,13 @@ impl Cursors {
         self.skew_ms.store(skew_ms, Ordering::Relaxed);
     }
 
+    /// Like [`Cursors::wake_all`], but returns false instead of waiting for a call that may hang.
+    pub fn try_wake_all(&self) -> bool {
+        let Some(entries) = self.entries.try_lock() else { return false };
+        entries.values().for_each(|entry| self.engine.wake_topic(&entry.queues));
+        true
+    }
+
     /// Wakes the consumers that wait, because messages that they have skipped may be back, or the
     /// role of the store has changed.
     pub fn wake_all(&self) {

@@ -173,7 +173,7 @@ impl Delivery {
 
     /// Returns the ranges that retention deleted, or that were lost with their disk, before the
     /// cursor acknowledged them. Each is reported once. The cursor delivers lost messages after all
-    /// if they are restored.
+    /// if they are restored. Unless it is ordered, it treats damaged ones like lost ones.
     #[must_use]
     pub fn missed(&self) -> &[MissedRange] {
         &self.missed

@@ -11,13 +11,13 @@ use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
-use spanlog_engine::log::LogState;
+use spanlog_engine::log::{DamageCause, LogState};
 use spanlog_engine::options::millis;
 use spanlog_engine::read::end_of_lost;
 
 use crate::cursor::entry::Entry;
 use crate::cursor::letters::start_of;
-use crate::cursor::moved::{Moved, Unfinished, copies};
+use crate::cursor::moved::{Moved, Piece, Unfinished, copies};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
 use crate::cursor::state::CursorState;
@@ -83,6 +83,8 @@ pub struct Needs {
     queues: BTreeMap<u32, First>,
     /// The offsets that it delivers if their messages return, by queue.
     skipped: BTreeMap<u32, Vec<Range<u64>>>,
+    /// The offsets of their copies, in order.
+    skipped_copies: Vec<Range<u64>>,
     letters: First,
 }
 
@@ -94,6 +96,7 @@ impl Needs {
             settings,
             queues: BTreeMap::from([(0, First::all())]),
             skipped: BTreeMap::new(),
+            skipped_copies: Vec::new(),
             letters: First::all(),
         }
     }
@@ -118,18 +121,24 @@ impl Needs {
     pub fn of(engine: &Engine, entry: &Entry, state: MutexGuard<'_, CursorState>) -> Self {
         let mut queues = BTreeMap::new();
         let mut skipped = BTreeMap::new();
+        let mut skipped_copies = Vec::new();
         for (&id, progress) in state.queues.iter() {
             if progress.has_lost() {
                 skipped.insert(id, progress.lost.offsets.clone());
+            }
+            for offsets in &progress.lost.offsets {
+                let pieces = progress.moved.pieces(offsets.clone(), &|at| at..u64::MAX);
+                skipped_copies.extend(pieces.iter().filter_map(Piece::copies));
             }
             let min =
                 if progress.moved.is_empty() { 0 } else { start_of(engine, &entry.topic, id) };
             queues.insert(id, First::of(&progress.moved, min, &|at| progress.unfinished_from(at)));
         }
+        skipped_copies.sort_unstable_by_key(|copies| copies.start);
         let settings = state.without_queues();
         drop(state);
         // Afterwards, so that a job that fails meanwhile is needed as one of the two.
-        Self { settings, queues, skipped, letters: first_letters(engine, entry) }
+        Self { settings, queues, skipped, skipped_copies, letters: first_letters(engine, entry) }
     }
 
     /// Returns what the cursor keeps: the log from the first message that it needs, or all of it if
@@ -165,6 +174,12 @@ impl Needs {
         }
         let first_copy = self.queues.values().filter_map(|first| first.copy(engine)).min();
         jobs.extend(position(copies(engine).as_deref(), first_copy));
+        if let Some(copies) = copies(engine) {
+            jobs.extend(position(
+                Some(&copies),
+                first_awaited(engine, &copies, &self.skipped_copies),
+            ));
+        }
         let queue = engine.queues().find(&dead_letter_topic(&entry.name), 0);
         let letters = position(queue.as_deref(), self.letters.original).into_iter();
         let letters = letters.chain(position(copies(engine).as_deref(), self.letters.copy(engine)));
@@ -180,15 +195,30 @@ impl Needs {
     }
 }
 
-/// Returns the first of the `skipped` offsets whose message is back, or may only be offline.
+/// Returns the first of the `skipped` offsets whose message is back, or may only be offline or
+/// unreadable. A corrupt one does not return by itself, and would keep the log for ever.
 fn first_awaited(engine: &Engine, queue: &ConsumeQueue, skipped: &[Range<u64>]) -> Option<u64> {
     let reader = engine.log().reader();
     let min = queue.bounds().min.get();
     skipped.iter().find_map(|offsets| {
-        let start = offsets.start.max(min);
-        let first = end_of_lost(&reader, queue, start..offsets.end).unwrap_or(start);
-        if first < offsets.end { Some(first) } else { None }
+        let mut start = offsets.start.max(min);
+        loop {
+            let first = end_of_lost(&reader, queue, start..offsets.end).unwrap_or(start);
+            if first >= offsets.end {
+                return None;
+            }
+            if !is_corrupt(engine, queue, first) {
+                return Some(first);
+            }
+            start = first + 1;
+        }
     })
+}
+
+fn is_corrupt(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> bool {
+    let Ok(Some((_, entry))) = queue.next_entry(offset, offset + 1) else { return false };
+    let damage = engine.log().damage().find(entry.position);
+    damage.is_some_and(|damage| damage.cause == DamageCause::Corrupt)
 }
 
 /// Returns the highest age of a dead letter that a cursor holds, in milliseconds.

@@ -1,12 +1,13 @@
-//! Lost messages: a cursor reports and skips them, and delivers them after all if they are
-//! restored.
+//! Lost and damaged messages: a cursor reports and skips them, and delivers them after all if they
+//! become readable.
 
 use std::ops::Range;
 
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_placeholders, end_of_unused};
-use spanlog_engine::read::{ReadLimits, ReadStatus, end_of_lost};
+use spanlog_engine::log::DamageCause;
+use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, damage_of, end_of_lost};
 
 use crate::cursor::delivery::Delivery;
 use crate::cursor::member::Member;
@@ -49,9 +50,9 @@ impl Member {
 
     /// Handles the `error` of a read at the start of `offsets`. If those went offline in a crash,
     /// they may have no messages at all. So a cursor that keeps no order skips them like lost ones,
-    /// and this returns where it continues.
+    /// as it does a damaged message, and this returns where it continues.
     #[cold]
-    pub(super) fn skip_placeholders(
+    pub(super) fn skip_unreadable(
         &self,
         queue: &ConsumeQueue,
         progress: &mut Progress,
@@ -59,7 +60,14 @@ impl Member {
         offsets: Range<u64>,
         error: Error,
     ) -> Result<u64> {
-        if error.kind() != ErrorKind::Offline || delivery.settings.ordered() {
+        if delivery.settings.ordered() {
+            return Err(error);
+        }
+        if self.is_damaged(queue, progress, offsets.start, &error) {
+            self.skip_lost(queue.id(), progress, delivery, offsets.start..offsets.start + 1);
+            return Ok(offsets.start + 1);
+        }
+        if error.kind() != ErrorKind::Offline {
             return Err(error);
         }
         let mut end = end_of_placeholders(queue, offsets.start)?.min(offsets.end);
@@ -73,6 +81,56 @@ impl Member {
         }
         self.skip_lost(queue.id(), progress, delivery, offsets.start..end);
         Ok(end)
+    }
+
+    /// Returns true if damage of a message or of its copy explains the `error` of its read.
+    fn is_damaged(
+        &self,
+        queue: &ConsumeQueue,
+        progress: &Progress,
+        offset: u64,
+        error: &Error,
+    ) -> bool {
+        // It would be neither reported nor remembered.
+        if self.engine.queues().is_batch_topic(self.topic()) {
+            return false;
+        }
+        if let Place::Copy(copy) = progress.moved.place(offset)
+            && let Some(copies) = copies(&self.engine)
+            && damage_of(&self.engine, &copies, copy, error).is_some()
+        {
+            return true;
+        }
+        damage_of(&self.engine, queue, offset, error).is_some()
+    }
+
+    /// Returns true if the message is in a sector that is known to be bad. Each attempt to read it
+    /// could take seconds.
+    fn is_in_bad_sector(&self, queue: &ConsumeQueue, progress: &Progress, offset: u64) -> bool {
+        let found = match (progress.moved.place(offset), copies(&self.engine)) {
+            (Place::Copy(copy), Some(copies)) => copies.next_entry(copy, copy + 1),
+            _ => queue.next_entry(offset, offset + 1),
+        };
+        let Ok(Some((_, entry))) = found else { return false };
+        let damage = self.engine.log().damage().find(entry.position);
+        damage.is_some_and(|damage| damage.cause == DamageCause::Unreadable)
+    }
+
+    /// Reads from a message on that was skipped. Returns `None` if it is damaged.
+    fn read_skipped(
+        &self,
+        queue: &ConsumeQueue,
+        progress: &Progress,
+        offset: u64,
+    ) -> Result<Option<Batch>> {
+        if self.is_in_bad_sector(queue, progress, offset) {
+            return Ok(None);
+        }
+        let name = (queue.topic(), queue.id());
+        match self.read_matching(name, progress, QueueOffset::new(offset), ReadLimits::new()) {
+            Err(error) if self.is_damaged(queue, progress, offset, &error) => Ok(None),
+            read => read.map(Some),
+        }
     }
 
     /// Returns true if the message is known to be lost.
@@ -129,8 +187,11 @@ impl Member {
     ) -> Result<()> {
         while !offsets.is_empty() && progress.alive() < MAX_REQUEUED {
             let from = QueueOffset::new(offsets.start);
-            let name = (queue.topic(), queue.id());
-            let batch = self.read_matching(name, progress, from, ReadLimits::new())?;
+            let Some(batch) = self.read_skipped(queue, progress, offsets.start)? else {
+                still.add(offsets.start..offsets.start + 1);
+                offsets.start += 1;
+                continue;
+            };
             let end = if batch.next() > from { batch.next().get() } else { offsets.end };
             let read = offsets.start..end.min(offsets.end);
             if batch.status() == ReadStatus::Removed {

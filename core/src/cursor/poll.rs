@@ -348,7 +348,7 @@ impl Member {
                 Ok(delivered) => delivered,
                 Err(error) => {
                     let rest = offsets.clone();
-                    (self.skip_placeholders(queue, progress, delivery, rest, error)?, true)
+                    (self.skip_unreadable(queue, progress, delivery, rest, error)?, true)
                 }
             };
             let is_full = delivery.len() + delivery.missed().len() >= goal.max_messages;

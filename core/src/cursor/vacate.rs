@@ -9,14 +9,17 @@ use std::sync::Arc;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::directory::retention::{Holder, Reason};
+use spanlog_engine::disk::Slice;
 use spanlog_engine::engine::append::log_changes_ending;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::IndexEntry;
 use spanlog_engine::log::{LogState, Term};
 use spanlog_engine::maintenance::cleaner::{Movable, Occupancy, date_record};
-use spanlog_engine::read::{MOVED_TOPIC, ReadLimits, can_copy, copy_overhead, read_queue};
-use spanlog_engine::record::Message;
+use spanlog_engine::read::{
+    MOVED_TOPIC, ReadLimits, can_copy, copy_overhead, read_corrupt, read_queue,
+};
+use spanlog_engine::record::{Message, MessageView};
 
 use crate::cursor::entry::Entry;
 use crate::cursor::hold::{Held, letter_age_ms};
@@ -227,25 +230,12 @@ impl<'a> FewJobs<'a> {
         let job = jobs[0];
         let (topic, queue) = job.lane.queue(&self.selected[job.cursor].0);
         let source = if job.copy.is_some() { (MOVED_TOPIC, 0) } else { (&*topic, queue) };
-        let offset = QueueOffset::new(job.copy.unwrap_or(job.offset));
-        let batch = read_queue(engine, source, offset, ReadLimits::new().max_messages(1))?;
-        let Some(stored) = batch.get(0).filter(|stored| stored.position() == job.position) else {
-            let error = Error::new(ErrorKind::Gone, "the record of an unfinished job is missing");
-            return Err(error.with_offset(job.position.get()));
-        };
-        // Another node may have the intact record, but would get the corrupt copy. Waiting for the
-        // repair must not stop all topics.
-        if self.journal.term() != 0
-            && let Err(error) = stored.decode_verified()
-            && !engine.directories().is_full()
-        {
-            return Err(error);
-        }
-        let (record, stored_ms) = match (stored.decode(), job.copy) {
+        let bytes = self.read_record(source, job)?;
+        let (record, stored_ms) = match (MessageView::parse(&bytes), job.copy) {
             (Ok(view), Some(_)) => (view.stored_body(), view.born_ms()),
             (Ok(view), None) => (view.bytes(), view.store_ms()),
             // Its reader gets the error, or learns that it is missing.
-            (Err(_), _) => (stored.bytes(), engine.clock().now_ms()),
+            (Err(_), _) => (&bytes[..], engine.clock().now_ms()),
         };
         let (stored_ms, age_ms) = date_record(engine, job.position, stored_ms);
         let mut copy = None;
@@ -262,6 +252,30 @@ impl<'a> FewJobs<'a> {
             moves.push((job, copy));
         }
         Ok(())
+    }
+
+    /// Returns the latest record of a job, which is in the queue `source`, even if it is corrupt.
+    fn read_record(&self, source: (&str, u32), job: Job) -> Result<Slice> {
+        let engine = self.engine;
+        // Another node may have the intact record, but would get the corrupt copy. Waiting for the
+        // repair must not stop all topics.
+        let awaits_repair = self.journal.term() != 0 && !engine.directories().is_full();
+        let offset = job.copy.unwrap_or(job.offset);
+        let one = ReadLimits::new().max_messages(1);
+        let read = read_queue(engine, source, QueueOffset::new(offset), one).and_then(|batch| {
+            let Some(stored) = batch.get(0).filter(|one| one.position() == job.position) else {
+                let text = "the record of an unfinished job is missing";
+                return Err(Error::new(ErrorKind::Gone, text).with_offset(job.position.get()));
+            };
+            match stored.decode_verified() {
+                Err(error) if awaits_repair => Err(error),
+                _ => Ok(stored.slice()),
+            }
+        });
+        match read {
+            Err(error) if !awaits_repair => read_corrupt(engine, source, offset).ok_or(error),
+            read => read,
+        }
     }
 
     /// Returns the age from which a job is not moved again. Its segment no longer tells its age.

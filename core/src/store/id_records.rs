@@ -8,6 +8,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::last_deleted_position;
+use spanlog_engine::log::examine;
 use spanlog_engine::record::{MessageView, property};
 
 /// A hash of a topic and an id. It is so long that no two are equal.
@@ -49,7 +50,7 @@ pub struct Entry {
 }
 
 /// Calls `visit` with each id in `range` that was appended after `start_ms`, unless its topic was
-/// deleted since. Skips corrupt records.
+/// deleted since. Skips damaged records.
 ///
 /// An offline directory must stop neither appends nor cleaning, so the parts of the range that
 /// cannot be read there are returned, and are not an error.
@@ -76,13 +77,20 @@ pub fn read_ids(
             offline.push(part);
             continue;
         }
-        let Err(error) = engine.log().walk(part.clone(), &mut visit_record) else { continue };
+        let mut rest = part.clone();
+        let walked = engine.log().walk(part.clone(), &mut |view| {
+            rest.start = view.position() + u64::from(view.size());
+            visit_record(view);
+        });
+        let Err(error) = walked else { continue };
         if directories.is_readable(segment.directory()) {
             // This may be the first sign of the failure.
             directories.probe();
         }
         if directories.is_readable(segment.directory()) {
-            return Err(error);
+            // The disk works, so this reads around its bad sectors.
+            examine(engine.log(), rest, &mut visit_record).map_err(|_| error)?;
+            continue;
         }
         log::debug!("cannot read the ids of a segment: {error}");
         offline.push(part);

@@ -292,7 +292,20 @@ impl LocalStore {
                     checkpoint(now_ms)
                 })
             }
-            Task::Probe => probe_step(engine),
+            Task::Probe => {
+                let cursors = Arc::clone(&self.cursors);
+                let mut seen = engine.losses_version();
+                let mut probe = probe_step(Arc::clone(&engine));
+                Box::new(move |now_ms| {
+                    let next = probe(now_ms);
+                    let version = engine.losses_version();
+                    // Messages that consumers have skipped may be readable again.
+                    if seen != version && cursors.try_wake_all() {
+                        seen = version;
+                    }
+                    next
+                })
+            }
             Task::Clean => {
                 self.with_reload(self.with_expiry(clean_step(Arc::clone(&self.cleaner))))
             }

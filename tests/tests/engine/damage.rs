@@ -2,14 +2,21 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use spanlog::config::Role;
+use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
 use spanlog::repair::{RepairPlan, Verification};
 use spanlog::report::Damaged;
-use spanlog::{Message, Options, Position, QueueOffset, ReadLimits, Store};
+use spanlog::{
+    Cursor, CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
+};
 use spanlog_tests::fault_disk::{Conditions, Failure, Fault, Operation};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{self, ROOT, TOPIC, open};
+use spanlog_tests::scheduler::Delay;
+use spanlog_tests::small_store::{self, ROOT, TOPIC, files, open};
 
 const FILE: &str = "/store/.spanlog/damage";
 const COUNT: u64 = 40;
@@ -80,6 +87,30 @@ impl Subject {
 
     fn probe_after(&self, time_ms: i64) {
         self.machine.probe_after(&self.store, time_ms);
+    }
+
+    /// Runs steps of a drain of the damaged disk, and returns true if it is empty then.
+    fn drain(&self, steps: usize) -> bool {
+        self.store.set_role("/d1", Role::Draining).unwrap();
+        self.run_mover(steps)
+    }
+
+    fn run_mover(&self, steps: usize) -> bool {
+        for _ in 0..steps {
+            self.store.run(Task::Move).unwrap();
+        }
+        self.store.segments().unwrap().iter().all(|segment| !segment.path.starts_with("/d1"))
+    }
+
+    fn cursor(&self, options: CursorOptions) -> Cursor {
+        self.store.cursor(TOPIC, "workers", options).unwrap()
+    }
+
+    /// Lets everything expire, and returns true if the damaged segment is deleted.
+    fn expires(&self) -> bool {
+        self.probe_after(1000 * HOUR_MS);
+        self.store.clean(None).unwrap();
+        self.store.watermarks().unwrap().start.get() > SEGMENT_BYTES
     }
 
     fn has_file(&self) -> bool {
@@ -199,9 +230,173 @@ fn the_list_is_saved_once_the_root_has_room_and_outlives_a_power_failure() {
 }
 
 #[test]
+fn a_frozen_root_holds_up_neither_the_probe_nor_the_report_of_damage() {
+    let mut subject = Subject::new();
+    subject.store.close().unwrap();
+    let scheduler = subject.machine.schedule();
+    subject.store = subject.machine.open(options());
+    subject.probe_after(0);
+    subject.flip(100);
+    unreadable(&subject.store);
+    scheduler.set_delay(Some(Delay::Frozen(ROOT.into())));
+    subject.probe_after(0);
+    assert!(subject.listed(&subject.store) == [20] && !subject.has_file());
+    scheduler.set_delay(None);
+    scheduler.run_ready();
+    subject.probe_after(HOUR_MS);
+    assert!(subject.has_file());
+}
+
+#[test]
 fn a_corrupt_list_is_discarded() {
     let subject = Subject::new();
     subject.machine.mem.write(Path::new(FILE), b"corrupt");
     subject.probe_after(0);
     assert!(damaged(&subject.store).is_empty() && !subject.has_file());
+}
+
+#[test]
+fn a_drain_leaves_only_the_messages_of_a_bad_sector_behind() {
+    for sector in 0..8 {
+        let subject = Subject::new();
+        let touched = subject.spoil_sector(sector);
+        let old = subject.machine.mem.read(&subject.path).unwrap();
+        assert!(subject.drain(10));
+        let (kept, _) =
+            files(subject.machine.mem.as_ref(), Path::new("/d1/.spanlog/aside")).remove(0);
+        assert!(subject.machine.mem.read(&kept).unwrap() == old);
+        subject.store.remove_directory("/d1").unwrap();
+        assert_eq!(subject.listed(&subject.store), touched);
+        assert_eq!(unreadable(&subject.store), touched);
+        let disk = Arc::new(subject.machine.mem.crash(&mut || false));
+        let options = small_store::bare_options().segment_size(SEGMENT_BYTES);
+        assert_eq!(unreadable(&open(&disk, options).unwrap()), touched);
+    }
+}
+
+#[test]
+fn a_drain_loses_nothing_if_the_sector_recovers_or_the_whole_disk_fails() {
+    for steps in 1..=4 {
+        for failing in [None, Some(Operation::ReadAt)] {
+            let subject = Subject::new();
+            subject.spoil_sector(3);
+            assert!(!subject.drain(steps));
+            if failing.is_some() {
+                let fault =
+                    Fault { operation: failing, nth: 1, failure: Failure::Io, persistent: true };
+                subject.machine.disk.fail(fault);
+                assert!(!subject.run_mover(10));
+            }
+            subject.machine.end_faults();
+            subject.probe_after(HOUR_MS);
+            assert!(subject.run_mover(10));
+            assert!(unreadable(&subject.store).is_empty() && damaged(&subject.store).is_empty());
+        }
+    }
+}
+
+#[test]
+fn a_move_to_a_cold_disk_lists_a_bad_sector_and_gives_nothing_up() {
+    let subject = Subject::with(&options().cold_after(Duration::from_secs(1)));
+    let touched = subject.spoil_sector(3);
+    subject.store.set_role("/d2", Role::Cold).unwrap();
+    subject.probe_after(HOUR_MS);
+    assert!(!subject.run_mover(20));
+    assert_eq!(subject.listed(&subject.store), touched);
+}
+
+fn is_duplicate(store: &Store, id: u64) -> bool {
+    store.append(&Message::new(TOPIC, 0, b"again").id(&id.to_string())).unwrap().is_duplicate
+}
+
+#[test]
+fn a_bad_sector_of_the_log_hides_only_its_own_ids() {
+    for has_index in [true, false] {
+        let subject = Subject::with(&options().key_index(has_index));
+        let touched = subject.spoil_sector(3);
+        let stored: Vec<_> = (0..=COUNT).filter(|&id| !is_duplicate(&subject.store, id)).collect();
+        assert_eq!(stored, [touched, vec![COUNT]].concat());
+    }
+}
+
+#[test]
+fn a_bad_sector_of_the_key_index_hides_no_id() {
+    let subject = Subject::with(&options().index_slots(Some(1)).index_entries(Some(100)));
+    let (path, _) = files(subject.machine.mem.as_ref(), &Path::new(ROOT).join("index")).remove(0);
+    let bad_sector = Some((path, 0));
+    subject.machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    assert!(!is_duplicate(&subject.store, COUNT));
+    assert!((0..=COUNT).all(|id| is_duplicate(&subject.store, id)));
+}
+
+/// Acknowledges all that a cursor delivers. Returns those offsets, and the ones that it has missed.
+fn consume(cursor: &Cursor) -> spanlog::Result<(Vec<u64>, Vec<u64>)> {
+    let mut done = Vec::new();
+    let mut missed = Vec::new();
+    loop {
+        let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO)?;
+        if delivery.is_empty() && delivery.missed().is_empty() {
+            return Ok((done, missed));
+        }
+        for range in delivery.missed() {
+            missed.extend(range.offsets.start.get()..range.offsets.end.get());
+        }
+        for stored in &delivery {
+            done.push(stored.queue_offset().get());
+            cursor.ack(stored.lease())?;
+        }
+    }
+}
+
+#[test]
+fn an_unordered_cursor_passes_a_bad_sector_and_gets_its_jobs_when_it_recovers() {
+    let mut subject = Subject::new();
+    let touched = subject.spoil_sector(3);
+    let others = (0..COUNT).filter(|offset| !touched.contains(offset)).collect();
+    assert_eq!(consume(&subject.cursor(CursorOptions::new())).unwrap(), (others, touched.clone()));
+    subject.store.close().unwrap();
+    subject.store = subject.machine.open(options());
+    let cursor = subject.cursor(CursorOptions::new());
+    assert_eq!(consume(&cursor).unwrap(), (vec![], vec![]));
+    assert!(!subject.expires());
+    subject.machine.end_faults();
+    subject.probe_after(HOUR_MS);
+    assert_eq!(consume(&cursor).unwrap(), (touched, vec![]));
+}
+
+#[test]
+fn a_cursor_with_a_condition_passes_a_bad_sector() {
+    let subject = Subject::new();
+    let touched = subject.spoil_sector(3);
+    let mut options = CursorOptions::new();
+    options.condition = Some("color = 'red'".parse().unwrap());
+    assert_eq!(consume(&subject.cursor(options)).unwrap(), (vec![], touched));
+}
+
+#[test]
+fn an_ordered_cursor_waits_at_a_bad_sector() {
+    let subject = Subject::new();
+    let touched = subject.spoil_sector(3);
+    let cursor = subject.cursor(CursorOptions::new().ordered(true));
+    assert_eq!(consume(&cursor).unwrap_err().kind(), ErrorKind::Io);
+    subject.machine.end_faults();
+    assert_eq!(consume(&cursor).unwrap(), ((touched[0]..COUNT).collect(), vec![]));
+}
+
+#[test]
+fn a_corrupt_header_stops_neither_a_cursor_nor_retention() {
+    let subject = Subject::new();
+    subject.flip(35);
+    let (done, missed) = consume(&subject.cursor(CursorOptions::new())).unwrap();
+    assert_eq!((done.len() as u64, missed), (COUNT - 1, vec![20]));
+    assert!(subject.expires());
+}
+
+#[test]
+fn retention_continues_beside_a_job_in_a_bad_sector() {
+    let subject = Subject::new();
+    subject.spoil_sector(3);
+    consume(&subject.cursor(CursorOptions::new())).unwrap();
+    known_fault("unreadable-job-stops-retention", subject.expires());
+    assert!(subject.drain(10) && subject.expires());
 }

@@ -15,7 +15,6 @@ use spanlog::{
     Cursor, CursorOptions, ErrorKind, Lease, Message, Options, Position, QueueOffset, ReadLimits,
     Store,
 };
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, bare_options, fixed_clock, open};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -642,7 +641,7 @@ fn a_corrupt_job_is_moved_as_it_is() {
 fn a_job_with_a_corrupt_header_stops_no_topic() {
     let (disk, store) = new_store(options().capacity(4 << 20));
     let _cursor = workers(&store);
-    let _other = store.cursor("intact", "workers", CursorOptions::new()).unwrap();
+    let other = store.cursor("intact", "workers", CursorOptions::new()).unwrap();
     let job = store.append(&Message::new(TOPIC, 0, b"job")).unwrap();
     store.append(&Message::new("intact", 0, b"job")).unwrap();
     store.wait_indexed().unwrap();
@@ -652,8 +651,9 @@ fn a_job_with_a_corrupt_header_stops_no_topic() {
     assert_eq!(read.err().map(|error| error.kind()), Some(ErrorKind::Corrupt));
     let message = Message::new("other", 0, &[1; 20_000]);
     let error = (0..300).find_map(|_| store.append(&message).err());
-    known_fault("corrupt-job-stops-moves", error.is_none());
-    assert_eq!((error.unwrap().kind(), copies(&store)), (ErrorKind::Full, 0));
+    assert!(error.is_none(), "{error:?}");
+    assert_eq!(store.job_counts(TOPIC, "workers").unwrap().ready, 1);
+    assert_eq!(take(&other).0, ["job1"]);
 }
 
 /// Appends the longest job that the store accepts, and returns its record.

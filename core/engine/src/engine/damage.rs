@@ -38,9 +38,9 @@ pub fn review_damage(engine: &Engine) {
         let is_truncated = knows_end && position >= log.appended();
         position < reader.start() || is_truncated || reader.lost_range(position).is_some()
     });
-    if log.damage.take_healed() {
+    if log.damage.take_shrunk() {
         engine.losses.count_change();
-        engine.notify_waiters();
+        engine.notifiers.probe.notify_always();
     }
 }
 

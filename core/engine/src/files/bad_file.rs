@@ -65,7 +65,8 @@ fn is_about_content(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io) && !is_out_of_resources(error)
 }
 
-fn should_rebuild(disk: &dyn Disk, root: &Path, path: &Path) -> bool {
+/// Returns true if the file at `path` can be rebuilt, and is unreadable on a disk that works.
+pub(crate) fn should_rebuild(disk: &dyn Disk, root: &Path, path: &Path) -> bool {
     let Some(file) = StoreFile::below(root, path) else { return false };
     file.if_bad == IfBad::Rebuilt
         && is_unreadable(disk, path)

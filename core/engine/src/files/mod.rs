@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub use bad_file::{discard, is_unreadable, rebuilding_bad_files, with_remedy};
 pub use table::{FileKind, IfBad, StoreFile};
 
-pub(crate) use bad_file::ignoring_bad_files;
+pub(crate) use bad_file::{ignoring_bad_files, should_rebuild};
 
 pub use crate::disk::LOCK;
 use crate::disk::PRIVATE_DIR;

@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `failover.rs` | its disk fails or is full; appends continue | the checksums of its records |
 //! | `rescue` in `abandon.rs` | its directory is offline | the same |
-//! | `relocate.rs` | finished and healthy | the device returns the bytes of the source |
+//! | `relocate.rs` | finished | the device returns the bytes of the source |
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -132,24 +132,27 @@ impl SegmentCopy {
         Err(CopyError::Source(error))
     }
 
-    /// Copies the bytes of a finished segment up to `end`, flushes them and compares them with what
-    /// the device returns. Gives up if either disk hangs. Returns the number of bytes that had to
-    /// be written.
-    pub(super) fn copy_and_compare(
-        &mut self,
-        directories: &Directories,
-        end: Position,
-    ) -> CopyResult<u64> {
+    /// Reads the next bytes of a finished segment, up to `end`. Gives up if its disk hangs.
+    pub(super) fn read_source(&self, directories: &Directories, end: Position) -> Result<Vec<u8>> {
         let at = self.copied - self.source.base();
         let mut bytes = vec![0; (end - self.copied) as usize];
         let source = Arc::clone(&self.source);
-        let read = directories.drives().call_to_read(source.directory(), move || {
+        directories.drives().call_to_read(source.directory(), move || {
             let file = source.file_to_read()?;
             source.close_file();
             file.read_at(at, &mut bytes)?;
             Ok(bytes)
-        });
-        let bytes = read.map_err(CopyError::Source)?;
+        })
+    }
+
+    /// Writes `bytes` at offset `at` of the target, flushes them and compares them with what the
+    /// device returns. Gives up if it hangs. Returns the number of bytes that had to be written.
+    pub(super) fn write_and_compare(
+        &self,
+        directories: &Directories,
+        at: u64,
+        bytes: Vec<u8>,
+    ) -> CopyResult<u64> {
         let file = self.target.file().map_err(CopyError::Target)?;
         let written = directories.drives().call(self.target.directory(), move || {
             let written = write_used(file.as_ref(), at, &bytes)?;
@@ -157,9 +160,7 @@ impl SegmentCopy {
             Ok(written)
         });
         let dir = self.target.path().parent().expect("a segment file is in a directory");
-        let written = written.map_err(|error| CopyError::Target(error.at(dir)))?;
-        self.copied = end;
-        Ok(written)
+        written.map_err(|error| CopyError::Target(error.at(dir)))
     }
 }
 

@@ -62,8 +62,8 @@ struct State {
     suspected: Vec<Range<Position>>,
     /// The content of the file, once it was read. Empty if there is none.
     saved: Option<Vec<u8>>,
-    /// Records have become readable, and their consumers do not know yet.
-    has_healed: bool,
+    /// Records have left the list, and their consumers do not know yet.
+    has_shrunk: bool,
 }
 
 /// That list. Thread-safe.
@@ -164,7 +164,9 @@ impl DamageList {
         let is_changed = !old.is_empty() || !new.is_empty();
         let pause_ms = old.iter().map(|listed| listed.pause_ms).max().unwrap_or(0);
         for Listed { range: DamagedRange { positions, cause }, .. } in old {
-            state.has_healed |= !found.iter().any(|range| covers(&range.positions, &positions));
+            state.has_shrunk |= !found
+                .iter()
+                .any(|range| range.cause == cause && covers(&range.positions, &positions));
             let rest = [positions.start..examined.start, examined.end..positions.end];
             new.extend(rest.map(|positions| DamagedRange { positions, cause }));
         }
@@ -180,12 +182,15 @@ impl DamageList {
 
     /// Forgets the ranges that begin where the log no longer has records.
     pub(crate) fn forget(&self, is_gone: impl Fn(Position) -> bool) {
-        self.state.lock().listed.retain(|listed| !is_gone(listed.range.positions.start));
+        let mut state = self.state.lock();
+        let count = state.listed.len();
+        state.listed.retain(|listed| !is_gone(listed.range.positions.start));
+        state.has_shrunk |= state.listed.len() < count;
     }
 
-    /// Returns true if records have become readable since the last call.
-    pub(crate) fn take_healed(&self) -> bool {
-        std::mem::take(&mut self.state.lock().has_healed)
+    /// Returns true if records have left the list since the last call.
+    pub(crate) fn take_shrunk(&self) -> bool {
+        std::mem::take(&mut self.state.lock().has_shrunk)
     }
 
     pub(crate) fn is_loaded(&self) -> bool {

@@ -82,6 +82,10 @@ impl Examiner {
         Self { sectors, base, part, buffer: Vec::new(), buffered: 0..0, allowance }
     }
 
+    pub(super) fn bad_bytes(&self) -> u64 {
+        self.sectors.bad_bytes()
+    }
+
     /// Returns the range of the records that it has read, and the damage in it. A record that seems
     /// valid although it touches a bad sector begins a range of its own.
     pub(super) fn run(

@@ -7,13 +7,31 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
-use crate::directory::{Directories, Removal};
+use crate::directory::{Directories, Removal, set_aside};
+use crate::disk::{HEAD_BYTES, is_device_error};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentLocation, increment_end, used_bytes};
 use crate::log::Log;
-use crate::log::copy::{CopyResult, SegmentCopy};
+use crate::log::copy::{CopyError, CopyResult, SegmentCopy};
+use crate::log::examine::Examiner;
 use crate::log::failed_files::{self, ClearError};
+use crate::log::sectors::{MAX_LOCATED_BYTES, Sectors};
+
+/// How often bad sectors are read again after the rest is copied: at once, and then after pauses.
+const RETRIES: u32 = 4;
+
+/// If more than one in so many bytes of a segment are unreadable, its disk fails as a whole.
+const BAD_SHARE: u64 = 8;
+
+/// What a move does about sectors that stay unreadable (decision 119).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BadSectors {
+    /// It fails.
+    Refuse,
+    /// The copy lacks them.
+    LeaveBehind,
+}
 
 /// The move of one finished segment.
 #[derive(Debug)]
@@ -22,6 +40,9 @@ pub(crate) struct Relocation {
     pub(crate) copy: SegmentCopy,
     /// The end of the bytes to copy. The rest of the source is a hole.
     used_end: Position,
+    /// The source, with the sectors that the copy lacks.
+    sectors: Sectors,
+    retries: u32,
 }
 
 impl Relocation {
@@ -41,8 +62,9 @@ impl Relocation {
         }
         let used_end = source.base() + used;
         let target = directories.allocator().create_moving(target, source.base(), used)?;
+        let sectors = Sectors::new(directories, &source);
         let copy = SegmentCopy::new(source, target);
-        Ok(Self { directories: Arc::clone(directories), copy, used_end })
+        Ok(Self { directories: Arc::clone(directories), copy, used_end, sectors, retries: 0 })
     }
 
     /// Returns the number of bytes that are copied, durable and verified.
@@ -50,15 +72,109 @@ impl Relocation {
         self.copy.copied - self.copy.source.base()
     }
 
-    /// Returns true if all bytes are copied.
+    /// Returns true if all bytes are copied that can be read.
     pub(crate) fn is_complete(&self) -> bool {
-        self.copy.copied == self.used_end
+        let has_all = self.sectors.bad.is_empty() || self.retries == RETRIES;
+        self.copy.copied == self.used_end && has_all
+    }
+
+    /// Returns true if the next step should wait, so that an error has time to pass.
+    pub(crate) fn needs_pause(&self) -> bool {
+        self.retries > 0
     }
 
     /// Copies up to `max_bytes`. Returns the number of bytes that had to be written.
-    pub(crate) fn step(&mut self, max_bytes: u64) -> CopyResult<u64> {
+    pub(crate) fn step(
+        &mut self,
+        log: &Log,
+        max_bytes: u64,
+        bad_sectors: BadSectors,
+    ) -> CopyResult<u64> {
+        if self.copy.copied == self.used_end {
+            return self.retry(bad_sectors).map(|()| 0);
+        }
         let end = self.used_end.min(self.copy.copied + max_bytes);
-        self.copy.copy_and_compare(&self.directories, end)
+        let at = self.copied_bytes();
+        let mut read = self.copy.read_source(&self.directories, end);
+        if read.as_ref().is_err_and(is_device_error) {
+            log.damage.suspect(self.copy.copied..end);
+            if bad_sectors == BadSectors::LeaveBehind {
+                read = self.sectors.read(at..end - self.copy.source.base());
+            }
+        }
+        let bytes = read.map_err(CopyError::Source)?;
+        self.check_bad_bytes(MAX_LOCATED_BYTES)?;
+        let written = self.copy.write_and_compare(&self.directories, at, bytes)?;
+        self.copy.copied = end;
+        Ok(written)
+    }
+
+    /// Copies the bad sectors that have become readable.
+    fn retry(&mut self, bad_sectors: BadSectors) -> CopyResult<()> {
+        for (at, bytes) in self.sectors.retry(self.copied_bytes()).map_err(CopyError::Source)? {
+            self.copy.write_and_compare(&self.directories, at, bytes)?;
+        }
+        self.check_bad_bytes(match bad_sectors {
+            BadSectors::Refuse => 0,
+            BadSectors::LeaveBehind => self.copied_bytes() / BAD_SHARE,
+        })?;
+        self.retries += 1;
+        if self.retries == RETRIES { self.spoil_incomplete_records() } else { Ok(()) }
+    }
+
+    fn check_bad_bytes(&self, most: u64) -> CopyResult<()> {
+        let bytes = self.sectors.bad_bytes();
+        if bytes <= most {
+            return Ok(());
+        }
+        let error = Error::new(ErrorKind::Io, format!("cannot read {bytes} bytes of the segment"));
+        Err(CopyError::Source(error.at(self.copy.source.path()).with_limit(most)))
+    }
+
+    /// Overwrites the heads of the records that lack bytes in the copy. Otherwise one that has only
+    /// lost its properties, and with them their checksum, could pass for valid.
+    fn spoil_incomplete_records(&self) -> CopyResult<()> {
+        let source = &self.copy.source;
+        let base = source.base();
+        let mut examiner = Examiner::new(self.sectors.clone(), base..source.end());
+        let mut end = base;
+        for bad in &self.sectors.bad {
+            if base + bad.end <= end {
+                continue;
+            }
+            let outcome = examiner.run(&(base + bad.start..base + bad.end), &mut |_| {});
+            let (examined, found) = outcome.map_err(CopyError::Source)?;
+            end = examined.end;
+            for range in found {
+                let bytes = range.positions.start - base..range.positions.end - base;
+                if self.sectors.has_bad(&bytes) {
+                    let head = vec![0xff; HEAD_BYTES.min((bytes.end - bytes.start) as usize)];
+                    self.copy.write_and_compare(&self.directories, bytes.start, head)?;
+                }
+            }
+        }
+        if examiner.bad_bytes() > self.sectors.bad_bytes() {
+            // The disk is getting worse, and intact records may have been overwritten.
+            return self.check_bad_bytes(0);
+        }
+        Ok(())
+    }
+
+    /// Has the damage of the copy listed, and keeps the old file, which a tool may still rescue.
+    fn leave_bad_sectors(&self, log: &Log) {
+        let source = Arc::clone(&self.copy.source);
+        log.damage.doubt_all();
+        for bad in &self.sectors.bad {
+            log.damage.suspect(source.base() + bad.start..source.base() + bad.end);
+        }
+        let bytes = self.sectors.bad_bytes();
+        log::warn!("{} has moved without {bytes} unreadable bytes", source.path().display());
+        let drives = self.directories.drives();
+        let disk = drives.disk_of(source.directory());
+        match drives.call(source.directory(), move || set_aside(disk.as_ref(), source.path())) {
+            Ok(path) => log::warn!("its old file is kept as {}", path.display()),
+            Err(error) => log::warn!("cannot keep its old file: {error}"),
+        }
     }
 
     /// Replaces the segment with its complete copy. Returns false if retention has deleted it
@@ -81,6 +197,9 @@ impl Relocation {
         }
         if !install_or_remove(log, target, source) {
             return Ok(false);
+        }
+        if !self.sectors.bad.is_empty() {
+            self.leave_bad_sectors(log);
         }
         // A segment whose last move is not complete may have old files anywhere.
         let only_source = if is_moving(source.path()) { None } else { Some(source.directory()) };

@@ -13,10 +13,10 @@ use crate::log::damage::overlap;
 const SAMPLES: u64 = 8;
 
 /// After so many bad bytes, a read that fails is no longer repeated sector by sector.
-const MAX_LOCATED_BYTES: u64 = 4 << 20;
+pub(super) const MAX_LOCATED_BYTES: u64 = 4 << 20;
 
 /// The file of a segment. All ranges are offsets in it. No call waits for a disk that hangs.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Sectors {
     directories: Arc<Directories>,
     pub(super) segment: Arc<Segment>,
@@ -71,6 +71,35 @@ impl Sectors {
         }
         bytes.truncate((range.end - start) as usize);
         Ok(bytes.split_off((range.start - start) as usize))
+    }
+
+    /// Asks the device for the bad sectors again, and returns those that it can read now.
+    ///
+    /// # Errors
+    /// Also if it then fails at any sample before `end`, so that the sectors are not to blame.
+    pub(super) fn retry(&mut self, end: u64) -> Result<Vec<(u64, Vec<u8>)>> {
+        let mut recovered = Vec::new();
+        // Backwards and without the cache, since pages that are read ahead fail together.
+        for sector in self.bad.clone().into_iter().rev() {
+            self.drop_cache()?;
+            if let Ok(bytes) = self.read_exactly(sector.clone())? {
+                self.bad.retain(|bad| *bad != sector);
+                recovered.push((sector.start, bytes));
+            }
+        }
+        if !self.bad.is_empty() {
+            self.samples(end).try_for_each(|outcome| outcome.map(drop))?;
+        }
+        Ok(recovered)
+    }
+
+    fn drop_cache(&self) -> Result<()> {
+        let segment = Arc::clone(&self.segment);
+        self.directories.drives().call_to_read(segment.directory(), move || {
+            segment.unmap_if_unused();
+            segment.open_as_it_is()?.drop_cache(0..segment.len_bytes());
+            Ok(())
+        })
     }
 
     fn add_bad(&mut self, range: Range<u64>) {

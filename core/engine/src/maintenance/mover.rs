@@ -21,7 +21,7 @@ use crate::engine::background::{Next, Step, sleep};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentList, last_store_ms};
-use crate::log::{CopyError, Relocation, finish_move};
+use crate::log::{BadSectors, CopyError, Relocation, finish_move};
 use crate::options::{Role, millis};
 
 /// The fewest bytes that one step copies, however low the rate is.
@@ -32,6 +32,9 @@ const PLAN_MS: u64 = 1000;
 
 /// Time after which a plan is out of date and failed moves are tried again, in milliseconds.
 const RETRY_MS: u64 = 10_000;
+
+/// Time between two attempts to read the bad sectors of a segment, in milliseconds.
+const SECTOR_PAUSE_MS: u64 = 1000;
 
 /// How long a node that does not lead waits to learn that a segment is acknowledged.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -333,6 +336,9 @@ impl Mover {
         if let Some(error) = &work.failure {
             schedule.failure = Some(error.duplicate());
         }
+        if work.relocation.as_ref().is_some_and(Relocation::needs_pause) {
+            return Next::At(self.engine.clock.now_ms().saturating_add_unsigned(SECTOR_PAUSE_MS));
+        }
         if rate == 0 || written == 0 {
             return Next::Again;
         }
@@ -514,7 +520,14 @@ impl Mover {
             return 0;
         }
         let id = relocation.copy.target.directory();
-        let written = match relocation.step(max_bytes) {
+        let registry = self.engine.directories.registry();
+        let role = registry.find(relocation.copy.source.directory()).map(|source| source.role);
+        // Only an operator's decision to empty the disk justifies a copy that lacks bytes.
+        let bad_sectors = match role {
+            Some(Role::Draining) if !work.lacks_prefix => BadSectors::LeaveBehind,
+            _ => BadSectors::Refuse,
+        };
+        let written = match relocation.step(&self.engine.log, max_bytes, bad_sectors) {
             Ok(written) => written,
             Err(CopyError::Source(error)) if error.kind() == ErrorKind::Gone => return 0,
             Err(CopyError::Source(error)) => {

@@ -4,9 +4,11 @@
 
 use crate::base::bytes;
 use crate::base::offsets::{Position, QueueOffset};
+use crate::disk::Slice;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
+use crate::log::{DamageCause, confirm_damage};
 use crate::read::batch::{
     Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, Stored, is_light_topic,
 };
@@ -80,6 +82,20 @@ pub fn read_copy(
     result.add(offset, span);
     result.status = ReadStatus::Found;
     Ok(result)
+}
+
+/// Returns the bytes that the record at `offset` of a queue has now, if they are corrupt. A read
+/// refuses them if they do not match their index entry.
+#[must_use]
+pub fn read_corrupt(engine: &Engine, (topic, queue): (&str, u32), offset: u64) -> Option<Slice> {
+    let (_, entry) = engine.queues.find(topic, queue)?.next_entry(offset, offset + 1).ok()??;
+    let damage = confirm_damage(&engine.log, entry.position)?;
+    if damage.cause != DamageCause::Corrupt || damage.positions.end < entry.end() {
+        return None;
+    }
+    let mut reader = engine.log.reader();
+    let span = reader.span(entry.position, entry.size).ok()?;
+    Some(reader.slice(span))
 }
 
 /// Ends a batch before the offset `end`. The queue is known to have had the offsets before it, even

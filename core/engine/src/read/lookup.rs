@@ -8,12 +8,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
+use crate::disk::is_device_error;
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::should_rebuild;
 use crate::index::consume_queue::Bounds;
 use crate::index::consume_queue::is_hidden;
 use crate::index::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
+use crate::log::confirm_damage;
 use crate::options::OnDamage;
 use crate::read::{Batch, ReadStatus};
 use crate::record::{MessageView, parse_offset_id};
@@ -303,10 +306,10 @@ impl<'a> Finder<'a> {
         Ok(())
     }
 
-    /// Sets the flag `is_index_damaged` if the result is an error caused by a corrupt index.
+    /// Sets the flag `is_index_damaged` if the result is an error caused by a damaged index.
     fn record_corruption<T>(&mut self, outcome: Result<T>) -> Result<T> {
         if let Err(error) = &outcome
-            && error.kind() == ErrorKind::Corrupt
+            && (error.kind() == ErrorKind::Corrupt || is_bad_sector_of_index(self.engine, error))
         {
             self.is_index_damaged = true;
         }
@@ -328,6 +331,14 @@ impl<'a> Finder<'a> {
             }
             // No record can be at this position.
             Err(error) if error.kind() == ErrorKind::Invalid => return Ok(expected.is_none()),
+            // The message is stored again, as it is if its record is corrupt.
+            Err(error)
+                if self.goal == Goal::Ids
+                    && is_device_error(&error)
+                    && confirm_damage(&self.engine.log, position).is_some() =>
+            {
+                return Ok(true);
+            }
             Err(error) => {
                 self.tolerate(error)?;
                 return Ok(true);
@@ -353,6 +364,12 @@ impl<'a> Finder<'a> {
             _ => Err(error),
         }
     }
+}
+
+#[cold]
+fn is_bad_sector_of_index(engine: &Engine, error: &Error) -> bool {
+    is_device_error(error)
+        && error.path().is_some_and(|path| should_rebuild(engine.disk.as_ref(), &engine.root, path))
 }
 
 /// Returns true if `hash` is the hash of one of the record's keys.

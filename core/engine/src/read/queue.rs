@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::base::bytes;
 use crate::base::offsets::QueueOffset;
-use crate::disk::is_out_of_resources;
+use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::QUEUES;
@@ -102,8 +102,8 @@ pub(super) fn read_with(
     }
     let status = match filled {
         Ok(status) => status,
-        // The next read starts with the error, so that a cursor can skip the placeholders.
-        Err(error) if batch.next > from && is_at_placeholder(&batch, queue, &error) => {
+        // The next read starts with the error, so that a cursor can skip what has failed.
+        Err(error) if batch.next > from && may_be_skipped(engine, &batch, queue, &error) => {
             ReadStatus::Removed
         }
         // Retention deleted the messages in the meantime: the queue starts later now.
@@ -130,9 +130,31 @@ pub(super) fn read_with(
 }
 
 #[cold]
-fn is_at_placeholder(batch: &Batch, queue: &ConsumeQueue, error: &Error) -> bool {
+fn may_be_skipped(engine: &Engine, batch: &Batch, queue: &ConsumeQueue, error: &Error) -> bool {
     let at = batch.next.get();
+    // An error with a range is reported only once.
+    if error.range().is_none() && damage_of(engine, queue, at, error).is_some() {
+        return true;
+    }
     error.kind() == ErrorKind::Offline && end_of_placeholders(queue, at).is_ok_and(|end| end > at)
+}
+
+/// Returns the damage that explains the `error` of a read at `offset`, unless another node is about
+/// to repair it.
+#[cold]
+#[must_use]
+pub fn damage_of(
+    engine: &Engine,
+    queue: &ConsumeQueue,
+    offset: u64,
+    error: &Error,
+) -> Option<DamagedRange> {
+    let may_be_damage = error.kind() == ErrorKind::Corrupt || is_device_error(error);
+    if !may_be_damage || engine.log.raw().expects_repair() {
+        return None;
+    }
+    let (_, entry) = queue.next_entry(offset, offset + 1).ok()??;
+    confirm_damage(&engine.log, entry.position)
 }
 
 /// Returns the status and the next offset of a read at `from`, if the queue has no message there.

@@ -320,15 +320,6 @@ fn a_flipped_position_in_a_queue_does_not_move_the_end_of_the_log() {
     known_fault("corrupt-index-moves-the-end", end.get() < 1 << 28);
 }
 
-#[test]
-fn an_append_with_an_id_succeeds_beside_a_bad_sector() {
-    let (mem, path) = indexed_store();
-    let disk = Arc::new(FaultDisk::new(mem));
-    let store = open(&disk, bare_options()).unwrap();
-    disk.set_conditions(Conditions { bad_sector: Some((path, 0)), ..Conditions::default() });
-    known_fault("bad-sector-stops-appends", store.append(&with_id("second")).is_ok());
-}
-
 /// Returns true if an interrupted backup continues after `delete` has removed what it has copied.
 fn interrupted_backup_continues(delete: fn(&Store)) -> bool {
     let first = open(&Arc::new(MemDisk::new()), options()).unwrap();

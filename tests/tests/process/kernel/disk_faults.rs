@@ -18,7 +18,6 @@ use spanlog::embedding::Task;
 use spanlog::repair::{Finding, FindingKind, Verification};
 use spanlog::report::{DirectoryReport, SegmentReport};
 use spanlog::{Durability, Error, ErrorKind, Options, Position, Store};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::small_store::{Survivors, bare_options, body, check, survivors, try_append};
 use spanlog_tests::stranger::lock_in_every_way;
@@ -445,9 +444,12 @@ fn check_bad_sector(cell: &Cell) {
     let offset = found.errors[0].offset().unwrap();
     assert!((finding.offset..finding.offset + finding.len_bytes).contains(&offset), "{finding}");
 
-    let outcome = store.drain(cell.sick());
-    known_fault("bad-sector-stops-a-drain", outcome.is_ok());
-    check_names(&outcome.unwrap_err(), &cell.sick());
+    assert!(!disks[0].damaged.is_empty() && disks[1].damaged.is_empty(), "{disks:?}");
+    store.drain(cell.sick()).unwrap();
+    let moved = check_reads(cell, &store, &cell.healthy());
+    assert!(found.numbers.iter().all(|number| moved.numbers.binary_search(number).is_ok()));
+    let disks = store.disks().unwrap();
+    assert!(disks[0].damaged.is_empty() && disks[1].damaged.len() == 1, "{disks:?}");
     store.set_role(cell.sick(), Role::ReadWrite).unwrap();
 
     // The fault ends with the deletion of the segment.

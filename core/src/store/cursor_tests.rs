@@ -816,7 +816,8 @@ fn corrupt_progress_disables_cursors() {
 }
 
 /// Regression: a corrupt message stopped the consumers of its queue unless they knew where to seek.
-/// Now each poll reports it, the other queues continue, and a seek or [`OnDamage::Skip`] skips it.
+/// Now each poll of an ordered cursor reports it, the other queues continue, and a seek or
+/// [`OnDamage::Skip`] skips it.
 #[test]
 fn poll_reports_corrupt_record_until_skipped() {
     let world = World::new();
@@ -836,8 +837,12 @@ fn poll_reports_corrupt_record_until_skipped() {
     bytes[begin..begin + 36].fill(0x5A);
     disk.write(path, &bytes);
     let world = World { store: open(&disk, &clock), disk, clock };
-    let cursor = world.cursor(quick());
-    assert_eq!(poll(&cursor, 9), [(0, 0, 1), (0, 1, 1), (1, 0, 1), (1, 1, 1)]);
+    let cursor = world.cursor(quick().ordered(true));
+    let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+    let found: Vec<_> =
+        delivery.iter().map(|one| (one.queue(), one.queue_offset().get())).collect();
+    assert_eq!(found, [(0, 0), (0, 1), (1, 0), (1, 1)]);
+    delivery.iter().for_each(|one| cursor.ack(one.lease()).unwrap());
     for _ in 0..3 {
         let error = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap_err();
         assert_eq!(

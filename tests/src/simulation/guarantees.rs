@@ -239,7 +239,8 @@ impl World {
             ensure!(Jobs, jobs().all(|job| job.ack < Ack::Saved), "the cursor was lost");
             return Ok(());
         };
-        let open = || jobs().filter(|job| job.ack == Ack::No && !job.is_abandoned);
+        let open =
+            || jobs().filter(|job| job.ack == Ack::No && !job.is_abandoned && !job.may_be_passed);
         let counts = cursor.counts;
         // A dead job whose letter is not written also counts as delayed, but is not in the lag.
         let unwritten = counts.dead.min(counts.delayed);

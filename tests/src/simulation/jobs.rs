@@ -97,6 +97,20 @@ fn worker(world: &mut World, process: usize) -> &mut Worker {
     world.processes[process].worker.as_mut().expect("the process has polled")
 }
 
+/// Marks the jobs that a poll may pass, because their records or copies are in a bad page.
+fn note_unreadable_jobs(world: &mut World) {
+    let Some((path, at)) = &world.conditions.bad_sector else { return };
+    let base = path.file_stem().and_then(|name| name.to_str()?.parse::<u64>().ok());
+    let Some(base) = base.filter(|_| !path.starts_with(&world.root)) else { return };
+    let page = base + at / 4096 * 4096;
+    for job in world.model.of_topic(JOBS) {
+        let Some(place) = job.place(0) else { continue };
+        // The model does not know where the copy of an earlier job is.
+        job.may_be_passed |=
+            place.position < page + 4096 && (page < place.end || place.position < base);
+    }
+}
+
 /// Takes jobs. Returns false if the poll had nothing to report.
 fn poll(world: &mut World, process: usize) -> Checked<bool> {
     let participant = &mut world.processes[process];
@@ -107,6 +121,7 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
     let now_ms = world.clock.now_ms();
     let flushed = world.owner().watermarks()?.flushed.get();
     world.model.has_unsaved_jobs = world.may_be_full();
+    note_unreadable_jobs(world);
     let outcome = worker(world, process).cursor.poll(LIMITS, Duration::ZERO);
     world.update_deadlines();
     if outcome.as_ref().map_or(true, |delivery| !delivery.failures().is_empty()) {
@@ -160,7 +175,8 @@ fn check_no_job_is_new(world: &mut World, flushed: u64) -> Checked {
         let Some(place) = job.place(start) else { continue };
         let is_certain = job.allowed.len() == 1 && !job.is_abandoned && place.end <= flushed;
         let is_new = is_certain && job.attempts == 0 && job.lease.is_none() && job.ack == Ack::No;
-        ensure!(Answers, !is_new, "a poll finds nothing, although {place:?} is a new job");
+        let is_hidden = is_new && !job.may_be_passed;
+        ensure!(Answers, !is_hidden, "a poll finds nothing, although {place:?} is a new job");
     }
     Ok(())
 }

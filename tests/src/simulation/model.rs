@@ -121,6 +121,9 @@ pub struct Sent {
     pub may_return_in_backup: bool,
     /// True if the cursor has had it as a job after its segment was deleted.
     pub is_moved: bool,
+    /// True if the cursor may have passed it in a bad sector. It is in no count or list then, but
+    /// has to be delivered in the end.
+    pub may_be_passed: bool,
     pub ack: Ack,
     /// The number of times that it may have been delivered as a job.
     pub attempts: u32,
@@ -281,6 +284,7 @@ impl Model {
             expires_ms: None,
             was_late: false,
             may_outlive_ttl: false,
+            may_be_passed: false,
             allowed: vec![State::Absent],
             history: Vec::new(),
             stored_ms: 0,

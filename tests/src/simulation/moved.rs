@@ -48,7 +48,7 @@ pub fn is_original(message: &Sent, job: &JobReport) -> bool {
 /// Returns true if nothing can have finished a job.
 fn is_open(world: &World, job: &Sent) -> bool {
     let most = world.cursor_options.max_attempts.unwrap_or(u32::MAX);
-    job.ack == Ack::No && !job.is_abandoned && job.attempts < most
+    job.ack == Ack::No && !job.is_abandoned && !job.may_be_passed && job.attempts < most
 }
 
 /// Checks that the saved cursor has each moved job once, until it is finished. Returns the number
@@ -153,6 +153,10 @@ pub fn check_few_jobs_keep_nothing(world: &World) -> Checked {
     // A lost job cannot be moved, and parked messages may leave nothing to gain.
     let has_parked = world.model.messages.iter().any(|sent| sent.state() == State::Parked);
     if !is_held || has_parked || world.may_fail() || world.model.has_lost_records {
+        return Ok(());
+    }
+    // Nor is one that was passed, until the next poll finds it readable.
+    if world.model.messages.iter().any(|sent| sent.may_be_passed && sent.ack < Ack::Saved) {
         return Ok(());
     }
     let held = Held::of(world)?;

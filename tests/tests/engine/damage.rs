@@ -7,6 +7,7 @@ use std::time::Duration;
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
+use spanlog::read::PropertyFilter;
 use spanlog::repair::{RepairPlan, Verification};
 use spanlog::report::Damaged;
 use spanlog::{
@@ -369,7 +370,7 @@ fn a_cursor_with_a_condition_passes_a_bad_sector() {
     let subject = Subject::new();
     let touched = subject.spoil_sector(3);
     let mut options = CursorOptions::new();
-    options.condition = Some("color = 'red'".parse().unwrap());
+    options.condition = Some(PropertyFilter::parse("color = 'red'").unwrap());
     assert_eq!(consume(&subject.cursor(options)).unwrap(), (vec![], touched));
 }
 

@@ -446,7 +446,8 @@ fn check_bad_sector(cell: &Cell) {
 
     assert!(!disks[0].damaged.is_empty() && disks[1].damaged.is_empty(), "{disks:?}");
     store.drain(cell.sick()).unwrap();
-    let moved = check_reads(cell, &store, &cell.healthy());
+    let moved = survivors(&store);
+    assert!(moved.errors.iter().all(|error| error.kind() == ErrorKind::Corrupt));
     assert!(found.numbers.iter().all(|number| moved.numbers.binary_search(number).is_ok()));
     let disks = store.disks().unwrap();
     assert!(disks[0].damaged.is_empty() && disks[1].damaged.len() == 1, "{disks:?}");

@@ -27,6 +27,7 @@ const NOT_REPORTS: &[&str] = &[
     "ClockStep",
     "CursorOffsets",
     "CursorState",
+    "DamagedRange",
     "Delivery",
     "Description",
     "DirectoryOptions",

@@ -2388,13 +2388,6 @@ export interface CursorReport {
   queues: CursorQueue[];
 }
 
-/** Why a range is damaged. The order is on disk. */
-export type DamageCause =
-  /** Its bytes are not valid records. */
-  | 'corrupt'
-  /** Its disk works, but fails to read some of its sectors. They may become readable again. */
-  | 'unreadable';
-
 /** A range of the log that contains no valid records. */
 export interface Damaged {
   /** The range, in positions of the log. */
@@ -2403,14 +2396,6 @@ export interface Damaged {
   path: string;
   /** What is wrong at its first byte. */
   reason: string;
-}
-
-/** Records of one segment that cannot be read. */
-export interface DamagedRange {
-  /** From the first of them to the next valid record. */
-  positions: Range;
-  /** What is wrong with them. */
-  cause: DamageCause;
 }
 
 /** A segment that cleaning deleted. */

@@ -190,13 +190,6 @@ class CursorReport:
     queues: list[CursorQueue]
 
 
-# Why a range is damaged. The order is on disk.
-DamageCause = Literal[
-    "corrupt",
-    "unreadable",
-]
-
-
 @dataclass(frozen=True, slots=True)
 class Damaged:
     """A range of the log that contains no valid records.
@@ -210,19 +203,6 @@ class Damaged:
     range: range
     path: str
     reason: str
-
-
-@dataclass(frozen=True, slots=True)
-class DamagedRange:
-    """Records of one segment that cannot be read.
-
-    Attributes:
-        positions: From the first of them to the next valid record.
-        cause: What is wrong with them.
-    """
-
-    positions: range
-    cause: DamageCause
 
 
 @dataclass(frozen=True, slots=True)

@@ -106,8 +106,11 @@ fn note_unreadable_jobs(world: &mut World) {
     for job in world.model.of_topic(JOBS) {
         let Some(place) = job.place(0) else { continue };
         // The model does not know where the copy of an earlier job is.
-        job.may_be_passed |=
-            place.position < page + 4096 && (page < place.end || place.position < base);
+        if place.position < page + 4096 && (page < place.end || place.position < base) {
+            job.may_be_passed = true;
+            // Like another delivery, that ends a lease which has timed out.
+            job.lease = None;
+        }
     }
 }
 

@@ -130,6 +130,7 @@ fn message_from(
         span => span?,
     };
     let Some(store_ms) = store_ms_of(reader.bytes(span)) else {
+        reader.suspect(entry.position);
         let error = Error::new(ErrorKind::Corrupt, "the record has no valid store time");
         return Err(error.with_offset(entry.position.get()));
     };

@@ -337,7 +337,10 @@ impl Seeker<'_> {
         let record = self.reader.bytes(span);
         match store_ms_of(record) {
             Some(store_ms) if matches_entry(record, entry) => Ok(store_ms),
-            _ => Err(mismatch(entry).at(self.reader.segment(span).path())),
+            _ => {
+                self.reader.suspect(entry.position);
+                Err(mismatch(entry).at(self.reader.segment(span).path()))
+            }
         }
     }
 }

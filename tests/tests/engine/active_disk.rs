@@ -589,3 +589,22 @@ fn an_idle_disk_gets_the_time_to_spin_up() {
     assert!(scheduler.waited_ms() > 15_000, "{} ms", scheduler.waited_ms());
     scheduler.set_delay(None);
 }
+
+#[test]
+fn a_copy_returns_to_an_open_store_that_still_has_its_old_file() {
+    let (machine, store) = running(options());
+    let old = store.segments().unwrap().pop().unwrap();
+    machine.mem.set_read_only(&active_directory(&store), true);
+    store.run(Task::Probe).unwrap();
+    let copy = active_directory(&store);
+    append(&store, OLD..3 * OLD);
+    store.close().unwrap();
+    machine.mem.set_read_only(old.path.parent().unwrap(), false);
+    machine.set_unmounted(Some(&copy));
+    let store = machine.open(bare_options());
+    assert!(machine.mem.stat(&old.path).unwrap().is_some());
+    bring_back(&machine, &store);
+    machine.probe_after(&store, 1000);
+    assert!(machine.mem.stat(&old.path).unwrap().is_none());
+    check_whole(&machine.mem, &store, 3 * OLD);
+}

@@ -330,3 +330,33 @@ fn a_reader_needs_no_writer_to_pass_the_torn_records() {
     let found = survivors(&machine.open(bare_options().read_only(true)));
     known_fault("torn-prefix-seems-corrupt", found.errors.is_empty());
 }
+
+/// Only the first flush of a segment makes its name durable.
+#[test]
+fn a_disk_may_return_without_the_file() {
+    for is_reopened in [false, true] {
+        let machine = Machine::with_fast_streams();
+        let mut store = machine.open(options().segment_size(SEGMENT_BYTES));
+        append(&store, 0..LATER);
+        die(&machine, &store, None);
+        machine.mem.remove(Path::new(OLD_FILE)).unwrap();
+        machine.probe_after(&store, 1000);
+        if is_reopened {
+            store.close().unwrap();
+            store = machine.open(bare_options());
+        }
+        assert!(store.losses().unwrap()[0].is_offline);
+        if is_reopened {
+            store.close().unwrap();
+            machine.end_faults();
+            drop(machine.open(bare_options().read_only(true)));
+            store = machine.open(bare_options());
+        }
+        bring_back(&machine, &store);
+        let [loss] = &store.losses().unwrap()[..] else { panic!("{:?}", store.losses()) };
+        assert_eq!((loss.is_offline, loss.messages), (false, LATER.into()));
+        assert_eq!(survivors(&store).numbers, (LATER..ALL).collect::<Vec<_>>());
+        store.close().unwrap();
+        check_sound(&machine.mem);
+    }
+}

@@ -323,7 +323,10 @@ impl Inventory {
             .map(|pair| pair[0].base + pair[0].len..pair[1].base)
             .filter(|gap| gap.start < gap.end)
             .collect();
-        let missing = self.prefixes.iter().filter(|found| found.old_file.is_none());
+        let missing = self
+            .prefixes
+            .iter()
+            .filter(|found| found.old_file.is_none() && !found.prefix.may_lack_file());
         self.gaps.extend(missing.map(|found| found.prefix.range.clone()));
     }
 

@@ -14,7 +14,7 @@ use crate::directory::retention::Directory;
 use crate::directory::{Removal, apply_cuts, holds_records, read_marker};
 use crate::disk::{Entry, EntryKind};
 use crate::error::Result;
-use crate::files::segment::name::{is_moving, parse_segment_file};
+use crate::files::segment::name::{is_moving, parse_segment_file, segment_name};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentLocation};
 use crate::log::{LogState, Purpose};
 
@@ -182,7 +182,8 @@ fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
     let registry = engine.directories.registry();
     let base = found.base.get();
     let may_have_copy = engine.log.saved.has_failed(found.directory, found.base)
-        && registry.missing_with(found.base) != [found.directory];
+        && (registry.missing_with(found.base) != [found.directory]
+            || engine.log.stale_files.iter().any(|&(_, stale)| stale == found.base));
     !engine.checkpoints.built_with_gaps()
         && !engine.options.read_only
         && !engine.log.acks.are_required()
@@ -190,7 +191,6 @@ fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
         && base.is_multiple_of(found.len)
         && found.base + found.len <= engine.log.flushed()
         && !may_have_copy
-        && engine.log.stale_files.iter().all(|&(_, stale)| stale != found.base)
         && registry.doubtful.iter().all(|range| range.end <= engine.log.appended().get())
 }
 
@@ -218,11 +218,25 @@ fn add_segments(engine: &Engine, segments: Vec<Returned>) {
         return;
     }
     for (found, prefix) in segments {
-        if !log.install_without(&engine.directories.segment(found.clone()), None, prefix) {
+        if log.install_without(&engine.directories.segment(found.clone()), None, prefix) {
+            remove_stale_files(engine, found.base);
+        } else {
             let is_expired = found.base < log.start();
             let removal = if is_expired { Removal::Expired } else { Removal::Failed(found.base) };
             engine.directories.drives().remove_later(found.directory, &found.path, removal);
         }
     }
     announce_return(engine);
+}
+
+/// Has the old files of a segment removed whose copy is back, unless they have its prefix.
+fn remove_stale_files(engine: &Engine, base: Position) {
+    let snapshot = engine.log.snapshot();
+    for row in engine.directories.registry().directories {
+        let is_needed = snapshot.prefix_at(base).is_some_and(|prefix| prefix.awaits(row.id));
+        if engine.log.stale_files.contains(&(row.id, base)) && !is_needed {
+            let path = row.path.join(segment_name(base));
+            engine.directories.drives().remove_later(row.id, &path, Removal::Failed(base));
+        }
+    }
 }

@@ -23,7 +23,7 @@ pub(crate) fn take_back_prefix(engine: &Engine, prefix: &Prefix) -> Result<bool>
         // First, so that no reader finds an entry that points into a filler.
         give_up(engine, &old.torn)?;
     }
-    let is_complete = complete_prefix(&engine.log, &old)?;
+    let is_complete = complete_prefix(&engine.log, copy.base(), &old)?;
     replace_last_record(engine, &old.torn)?;
     Ok(is_complete)
 }

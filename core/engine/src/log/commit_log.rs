@@ -264,7 +264,7 @@ impl Log {
     /// Like [`Log::remove_before`], but may remove all segments.
     pub(super) fn advance_start(&self, start: Position) -> Vec<Arc<Segment>> {
         self.start.publish(start);
-        self.expire_old_files(start);
+        expire_old_files(self, start);
         let removed = self.segments.write().remove_before(start);
         for segment in &removed {
             segment.set_deleted();
@@ -278,21 +278,6 @@ impl Log {
             }
         }
         removed
-    }
-
-    /// Has the old files removed that are kept for the prefixes before `start`.
-    fn expire_old_files(&self, start: Position) {
-        if self.status.is(LogState::ReadOnly) {
-            return;
-        }
-        for prefix in self.snapshot().prefixes().iter().filter(|one| one.range.end <= start) {
-            for row in self.directories.registry().directories {
-                if self.saved.has_failed(row.id, prefix.range.start) {
-                    let path = row.path.join(segment_name(prefix.range.start));
-                    self.directories.drives().remove_later(row.id, &path, Removal::Expired);
-                }
-            }
-        }
     }
 
     /// Advances a read-only log to `end`, which another process has written, and to `flushed`,
@@ -378,5 +363,20 @@ pub(super) fn lock_between_appends(log: &Log) -> MutexGuard<'_, Tail> {
         }
         drop(tail);
         log.directories.drives().pause();
+    }
+}
+
+/// Has the old files removed that are kept for the prefixes before `start`.
+fn expire_old_files(log: &Log, start: Position) {
+    if log.status.is(LogState::ReadOnly) {
+        return;
+    }
+    for prefix in log.snapshot().prefixes().iter().filter(|one| one.range.end <= start) {
+        for row in log.directories.registry().directories {
+            if log.saved.has_failed(row.id, prefix.range.start) {
+                let path = row.path.join(segment_name(prefix.range.start));
+                log.directories.drives().remove_later(row.id, &path, Removal::Expired);
+            }
+        }
     }
 }

@@ -97,8 +97,7 @@ pub(super) fn remove_later(log: &Log, failed: &Segment) {
 
 /// Copies the prefix of a segment from its `old` file, and deletes that. Returns false if the log
 /// no longer lacks it. Requires: the directories do not change meanwhile.
-pub(crate) fn complete_prefix(log: &Log, old: &OldFile) -> Result<bool> {
-    let base = old.segment.base();
+pub(crate) fn complete_prefix(log: &Log, base: Position, old: &OldFile) -> Result<bool> {
     // A failover can move a segment that is not finished.
     let is_finished = base + log.directories.segment_len() <= log.flushed();
     let _flusher = if is_finished { None } else { Some(log.flusher()) };
@@ -115,8 +114,8 @@ pub(crate) fn complete_prefix(log: &Log, old: &OldFile) -> Result<bool> {
     if is_finished {
         segment.close_file();
     }
-    if old.segment.is_writable() {
-        remove(log, &old.segment);
+    if let Some(file) = old.segment.as_ref().filter(|file| file.is_writable()) {
+        remove(log, file);
     }
     Ok(true)
 }

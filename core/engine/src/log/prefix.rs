@@ -98,7 +98,8 @@ pub(crate) fn renew_placeholder(log: &Log, segment: &Arc<Segment>, prefix: &Pref
 /// The old file of a prefix, whose disk is back.
 #[derive(Debug)]
 pub(crate) struct OldFile {
-    pub(crate) segment: Arc<Segment>,
+    /// `None` if the disk has never received the file, so that the whole prefix is torn.
+    pub(crate) segment: Option<Arc<Segment>>,
     /// The last records of the prefix, which have never reached the disk. It is usually empty.
     pub(crate) torn: Range<Position>,
     is_intact: bool,
@@ -113,21 +114,31 @@ impl OldFile {
         prefix: &Prefix,
     ) -> Result<Option<Self>> {
         let is_source = |id| id != copy.directory() && prefix.awaits(id);
+        let is_back =
+            || prefix.source.is_some_and(|id| is_source(id) && directories.is_readable(id));
+        // Before and after the search, during which a directory may come or go.
+        let was_back = is_back();
         let mut files = directories.drives().files_in(copy.base(), is_source)?;
-        let Some(found) = files.pop() else { return Ok(None) };
+        files.retain(|found| found.len > 0);
+        let Some(found) = files.pop() else {
+            let absent = Self { segment: None, torn: prefix.range.clone(), is_intact: false };
+            return Ok((prefix.may_lack_file() && was_back && is_back()).then_some(absent));
+        };
         let segment = directories.segment(found);
         let durable_end = end_of_records(directories, &segment, copy.base()..prefix.durable_end)?;
         let end = end_of_records(directories, &segment, prefix.unflushed())?;
         let torn = end.min(prefix.range.end)..prefix.range.end;
         let is_intact = durable_end == prefix.durable_end && torn.is_empty();
-        Ok(Some(Self { segment, torn, is_intact }))
+        Ok(Some(Self { segment: Some(segment), torn, is_intact }))
     }
 
     /// Puts the prefix into `copy`, after which this file is no longer needed. Requires: the copy
     /// does not move meanwhile.
     pub(crate) fn complete(&self, directories: &Directories, copy: &Arc<Segment>) -> Result<()> {
         let drives = directories.drives();
-        let old = &self.segment;
+        let Some(old) = &self.segment else {
+            return copy_prefix(directories, copy, copy, self.torn.clone());
+        };
         let end = self.torn.end;
         let following = record_at(directories, old, end)?;
         let has_diverged = following.is_some() && following != record_at(directories, copy, end)?;

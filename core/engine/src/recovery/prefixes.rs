@@ -10,7 +10,7 @@ use crate::disk::ok_unless_exhausted;
 use crate::disk::slots::Slots;
 use crate::engine::bridges::SaveRegistry;
 use crate::error::Result;
-use crate::files::segment::{MARKER_BYTES, Prefix, Segment};
+use crate::files::segment::{MARKER_BYTES, Prefix};
 use crate::log::{MIN_FILLER_BYTES, OldFile, as_precaution, rewrite, write_placeholder};
 use crate::record::PADDING_BYTES;
 use crate::recovery::survey::Survey;
@@ -18,9 +18,10 @@ use crate::recovery::survey::Survey;
 /// Copies the prefixes whose old files were found. Returns true if there were any.
 pub(super) fn complete_prefixes(survey: &Survey, save: &SaveRegistry<'_>) -> bool {
     let mut is_changed = false;
-    for prefix in survey.snapshot.prefixes().iter().filter(|prefix| prefix.is_readable()) {
+    let prefixes = survey.snapshot.prefixes().iter();
+    for prefix in prefixes.filter(|prefix| prefix.is_readable() || prefix.may_lack_file()) {
         let outcome = match complete(survey, prefix, save) {
-            Ok(Some(old)) if old.is_writable() => {
+            Ok(Some(OldFile { segment: Some(old), .. })) if old.is_writable() => {
                 is_changed = true;
                 survey.directories.drives().remove_file(&old)
             }
@@ -34,11 +35,7 @@ pub(super) fn complete_prefixes(survey: &Survey, save: &SaveRegistry<'_>) -> boo
 }
 
 /// Copies one prefix, and returns its old file.
-fn complete(
-    survey: &Survey,
-    prefix: &Prefix,
-    save: &SaveRegistry<'_>,
-) -> Result<Option<Arc<Segment>>> {
+fn complete(survey: &Survey, prefix: &Prefix, save: &SaveRegistry<'_>) -> Result<Option<OldFile>> {
     let copy = survey.snapshot.find(prefix.range.start).expect("a prefix has a segment");
     let Some(old) = OldFile::find(&survey.directories, copy, prefix)? else { return Ok(None) };
     let torn = old.torn.start.get()..old.torn.end.get();
@@ -47,7 +44,7 @@ fn complete(
         survey.directories.amend(|registry| registry.torn.push(torn));
     }
     old.complete(&survey.directories, copy)?;
-    Ok(Some(old.segment))
+    Ok(Some(old))
 }
 
 /// Creates a new file for the last segment of a store that was closed cleanly, if its directory is

@@ -71,6 +71,11 @@ impl Prefix {
         self.durable_end..self.range.end
     }
 
+    /// Returns true if not even the name of the old file may have reached its disk.
+    pub(crate) fn may_lack_file(&self) -> bool {
+        self.durable_end == self.range.start
+    }
+
     /// Returns the queue number of the marker.
     pub(crate) fn marker_queue(&self) -> u32 {
         let Some(id) = self.source else { return 0 };

@@ -427,6 +427,7 @@ mod tests {
             lost,
             queue_bridges: Vec::new(),
             bridged: Vec::new(),
+            torn: Vec::new(),
             unsealed: Vec::new(),
             doubtful,
         }

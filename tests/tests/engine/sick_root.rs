@@ -170,3 +170,16 @@ fn an_update_that_was_given_up_stays_atomic() {
     assert_eq!(store.state("a").unwrap().unwrap(), b"old");
     assert_eq!(store.state("b").unwrap(), None);
 }
+
+/// It reads the frames that it seals.
+#[test]
+fn a_flush_of_the_journal_gives_up_a_root_that_completes_nothing() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let (store, _cursor) = with_job(&machine);
+    scheduler.set_delay(Some(Delay::Stopped(ROOT.into())));
+    scheduler.begin_step();
+    let outcome = store.update_state(&StateUpdate::new().set("vote", Some(b"1")).durable(true));
+    scheduler.set_delay(None);
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Offline);
+}

@@ -320,7 +320,9 @@ impl File for BoundedFile {
     }
 
     fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
-        self.shared().file.read_at(at, bytes)
+        let mut read = vec![0; bytes.len()];
+        bytes.copy_from_slice(&self.call(move |file| file.read_at(at, &mut read).map(|()| read))?);
+        Ok(())
     }
 
     fn next_data(&self, from: u64) -> Result<Option<u64>> {

@@ -1,11 +1,13 @@
 //! Replaces `replica.rs` if the feature `replication` is off. That file documents the methods.
 
 use std::convert::Infallible;
+use std::path::Path;
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::retention::Holder;
+use spanlog_engine::disk::Disk;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{REPLICATION, private_dir};
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold};
@@ -85,7 +87,7 @@ impl Replica {
         false
     }
 
-    pub fn reaches_leader(_: &Options) -> bool {
+    pub fn reaches_leader(_: &dyn Disk, _: &Path, _: &Options) -> bool {
         false
     }
 

@@ -1,11 +1,12 @@
 //! [`Replica`]: what the rest of a store sees of replication. It gives the node its role, from the
 //! options or from an assignment.
 
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::disk::Deadline;
+use spanlog_engine::disk::{Deadline, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{REPLICATION, private_dir};
 use spanlog_engine::log::LogState;
@@ -16,7 +17,7 @@ use crate::journal::Journal;
 use crate::options::Options;
 use crate::replication::acks::{require_acks, set_replicated};
 use crate::replication::assignment::{Assignment, NodeRole};
-use crate::replication::epochs::last_number;
+use crate::replication::epochs::{common_end, last_number};
 use crate::replication::grants::Grants;
 use crate::replication::membership::{MAX_NUMBER, Membership, read_membership};
 use crate::replication::network::Network;
@@ -42,12 +43,17 @@ impl Replica {
         Network::new(options).map(Some)
     }
 
-    /// Returns true if the node that the option `leader` names answers as a leader.
-    pub fn reaches_leader(options: &Options) -> bool {
+    /// Returns true if the node that the option `leader` names answers as a leader of the log at
+    /// `root`. One that has restarted with an empty disk cannot replace anything.
+    pub fn reaches_leader(disk: &dyn Disk, root: &Path, options: &Options) -> bool {
         let Some(address) = options.source() else { return false };
+        let Ok(member) = read_membership(disk, &private_dir(root).join(REPLICATION)) else {
+            return false;
+        };
+        let epochs = member.map(|member| member.epochs).unwrap_or_default();
         Network::new(options)
             .and_then(|network| Peer::connect(&network, &address)?.status())
-            .is_ok()
+            .is_ok_and(|status| epochs.is_empty() || common_end(&epochs, &status.epochs).is_some())
     }
 
     /// Creates the replica without reading anything. `set_fenced` fences the log or lifts its

@@ -76,7 +76,7 @@ impl LocalStore {
             match Self::open_with(disk, clock, root, &with_implied(options, false)?) {
                 Err(error)
                     if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline)
-                        && Replica::reaches_leader(options) =>
+                        && Replica::reaches_leader(disk.as_ref(), root, options) =>
                 {
                     log::warn!("the leader has to replace what is damaged: {error}");
                 }

@@ -592,6 +592,8 @@ fn a_crashed_standby_truncates_at_a_corrupt_record_only_if_its_leader_answers() 
     drop((healed, leader));
 
     assert_eq!(crashed[1].try_open().unwrap_err().kind(), ErrorKind::Corrupt);
+    let _emptied = first.with_disk(MemDisk::new()).open();
+    assert_eq!(crashed[1].try_open().unwrap_err().kind(), ErrorKind::Corrupt);
     let alone = Machine::new(&[("segment_size", "1MiB")]).with_disk(crashed[1].disk.kill());
     assert_eq!(alone.try_open().unwrap_err().kind(), ErrorKind::Corrupt);
     // As the error of a repair advises.

@@ -13,7 +13,7 @@ use crate::journal::format::{
     FRAME_HEADER_BYTES, MAX_HALF_BYTES, Moment, UNWRITTEN, header, put_change,
 };
 use crate::journal::records::DAMAGED;
-use crate::journal::source::{Half, Source};
+use crate::journal::source::{Half, Search, Source};
 use crate::journal::values::Values;
 
 /// Length of the reads that look for a further frame.
@@ -31,11 +31,14 @@ pub(super) struct Seen {
     start: u64,
     end: u64,
     end_of_log: Moment,
+    /// For the next read, which any append causes.
+    pub search: Search,
 }
 
 impl Seen {
     pub fn of(loaded: &Loaded, end_of_log: Moment) -> Self {
-        Self { number: loaded.number, start: loaded.start, end: loaded.end, end_of_log }
+        let search = if loaded.corrupt_at.is_some() { Search::WholeArea } else { Search::Nearby };
+        Self { number: loaded.number, start: loaded.start, end: loaded.end, end_of_log, search }
     }
 
     /// Returns true if reading the file again would have the same result.
@@ -114,10 +117,19 @@ pub fn read_file(disk: &dyn Disk, path: &Path) -> Result<Values> {
 
 /// Like [`Content::load`], for the file at `path`, which may be open or missing.
 pub(super) fn load_file(disk: &dyn Disk, path: &Path, end: Moment) -> Result<Option<Loaded>> {
+    load_with(disk, path, end, Search::WholeArea)
+}
+
+pub(super) fn load_with(
+    disk: &dyn Disk,
+    path: &Path,
+    end: Moment,
+    search: Search,
+) -> Result<Option<Loaded>> {
     // A read that the writer overtakes sees a seal without the frames before it, but only once.
     let mut suspect = None;
     loop {
-        let Some(loaded) = load_once(disk, path, end)? else { return Ok(None) };
+        let Some(loaded) = load_once(disk, path, end, search)? else { return Ok(None) };
         let found = loaded.corrupt_at.map(|at| (loaded.number, at));
         if found.is_none() || found == suspect {
             return Ok(Some(loaded));
@@ -126,9 +138,10 @@ pub(super) fn load_file(disk: &dyn Disk, path: &Path, end: Moment) -> Result<Opt
     }
 }
 
-fn load_once(disk: &dyn Disk, path: &Path, end: Moment) -> Result<Option<Loaded>> {
+fn load_once(disk: &dyn Disk, path: &Path, end: Moment, search: Search) -> Result<Option<Loaded>> {
     let load = |source: Option<Source<'_>>| {
         let Some(mut source) = source else { return Ok(None) };
+        source.search = search;
         Content::load(&mut source, end).map(Some).map_err(|error| error.at(path))
     };
     if let Ok(loaded) = Source::open(disk, path).and_then(load) {

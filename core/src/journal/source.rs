@@ -84,6 +84,15 @@ fn may_be_bad_sector(error: &Error) -> bool {
     error.kind() == ErrorKind::Io && !is_out_of_resources(error)
 }
 
+/// How far after an invalid frame seals are looked for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Search {
+    #[default]
+    WholeArea,
+    /// One read. The unused room of a file may be far longer than its map.
+    Nearby,
+}
+
 /// The bytes of a file.
 #[derive(Debug, Default)]
 pub(super) struct Source<'a> {
@@ -99,6 +108,7 @@ pub(super) struct Source<'a> {
     corrections: Vec<(u64, u8)>,
     /// The offset of the first sector that was found unreadable.
     pub bad_sector: Option<u64>,
+    pub search: Search,
 }
 
 impl<'a> Source<'a> {
@@ -197,7 +207,11 @@ impl<'a> Source<'a> {
     /// Returns the seals in an area from an offset on, including those of earlier halves.
     pub fn seals(&mut self, area: &Area, from: u64) -> Result<Vec<Seal>> {
         let mut seals = Vec::new();
-        self.visit_readable(from..area.end, SEAL_BYTES - 1, |at, bytes| {
+        let end = match self.search {
+            Search::WholeArea => area.end,
+            Search::Nearby => area.end.min(from + self.part_bytes as u64),
+        };
+        self.visit_readable(from..end, SEAL_BYTES - 1, |at, bytes| {
             // Much faster than a look at each byte.
             let chunks = bytes.chunks(SECTOR_BYTES).enumerate();
             for (number, chunk) in chunks.filter(|(_, chunk)| chunk.contains(&SEAL)) {

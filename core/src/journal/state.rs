@@ -22,7 +22,7 @@ use crate::journal::deletions::{
 };
 use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, EVERYTHING, Moment};
-use crate::journal::reading::{Seen, load_file};
+use crate::journal::reading::{Seen, load_with};
 use crate::journal::records::{
     DAMAGED, INCOMPLETE, Incoming, Outgoing, SNAPSHOT, gap, keeps_snapshots, next_offset,
 };
@@ -456,9 +456,10 @@ impl State {
         {
             return Ok(());
         }
+        let search = self.seen.as_ref().map(|seen| seen.search).unwrap_or_default();
         // Otherwise the map would be in memory twice.
         *self = Self::default();
-        let loaded = load_file(disk, &path, end)?;
+        let loaded = load_with(disk, &path, end, search)?;
         let seen = loaded.as_ref().map(|loaded| Seen::of(loaded, end));
         let (content, remains) =
             loaded.map(|loaded| (loaded.content, loaded.remains)).unwrap_or_default();

@@ -235,3 +235,18 @@ fn a_repair_gives_up_only_the_unreadable_sector() {
     });
     assert!(matches!(outcome(&open(&disk, bare_options()).unwrap()), (1..=7, false)));
 }
+
+#[test]
+fn a_reader_searches_the_unused_parts_of_a_long_journal_only_once() {
+    let mem = new_disk();
+    let store = open(&mem, bare_options()).unwrap();
+    set(&store, "long", &vec![1; 30 * HALF_BYTES]);
+    let disk = Arc::new(FaultDisk::new(mem));
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    assert_eq!(reader.state("short").unwrap(), None);
+    set(&store, "short", b"1");
+    let before = disk.count(Operation::ReadAt);
+    assert!(reader.state("short").unwrap().is_some());
+    let reads = disk.count(Operation::ReadAt) - before;
+    assert!(reads < 55, "{reads}");
+}

@@ -14,7 +14,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::{BoundedRoot, Directories, FreezeCheck};
 use spanlog_engine::disk::{
     Access, Disk, EntryKind, File, Limits, MapWriter, Presence, WriteGauge, open_or_take_over,
-    vanished,
+    random_number, vanished,
 };
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL_SUCCESSOR, discard};
@@ -111,7 +111,7 @@ impl JournalFile {
             has_tried_map: false,
             gauge: WriteGauge::default(),
             freeze: FreezeCheck::default(),
-            number: 0,
+            number: first_number(),
             current: 0,
             start: 0,
             end: 0,
@@ -597,6 +597,12 @@ impl JournalFile {
     }
 }
 
+/// Values remain in a half that is reused. Whoever could guess its number could supply one that
+/// passes for a seal.
+fn first_number() -> i64 {
+    (random_number() >> 3) as i64 + 1
+}
+
 fn half_of(file: &dyn File) -> usize {
     (file.len_bytes() / 2) as usize
 }
@@ -615,7 +621,7 @@ fn half_for(image: Image<'_>, sizing: Sizing, path: &Path) -> Result<usize> {
 fn replace_file(disk: &dyn Disk, path: &Path, content: &Content) -> Result<()> {
     let image = Image::of(content);
     let half = half_for(image, Sizing::new(disk.limits()), path)?;
-    disk.replace(path, &image.whole_file(1, half)?)
+    disk.replace(path, &image.whole_file(first_number(), half)?)
 }
 
 /// Returns a writer for a part of the file, if it needs no new blocks, or if each system call would

@@ -13,6 +13,7 @@ use super::content::ENDLESS;
 use super::format::{HEADER_BYTES, Moment, put_frame};
 use super::image::Image;
 use super::reading::load_file;
+use super::seal::{SEAL_BYTES, Seal};
 use super::source::Source;
 use super::{Values, read_file, salvage};
 use crate::options::Options;
@@ -377,4 +378,26 @@ fn short_frames_are_salvaged_after_a_frame_without_changes() {
     disk.flip(Path::new(PATH), HEADER_BYTES as u64 + 8, 1).unwrap();
     let salvaged = salvage(&disk.read(Path::new(PATH)).unwrap().unwrap());
     assert_eq!(Vec::from_iter(to_map(&salvaged).into_keys()), ["t/a/0", "t/a/1"]);
+}
+
+/// Whoever supplies a value may know all earlier changes, and so where it is written.
+#[test]
+fn a_value_does_not_pass_for_a_seal() {
+    let run = |value: &[u8]| {
+        let limits = Limits { journal_half_bytes: 4096, ..Limits::DEFAULT };
+        let disk = Arc::new(MemDisk::with_limits(limits));
+        let store = open(&disk);
+        set(&store, "key", &[0; 500]).unwrap();
+        set(&store, "key", value).unwrap();
+        let at = current_half(&disk).1 - SEAL_BYTES as u64;
+        for start in [0, 4096] {
+            while current_half(&disk).0 == start {
+                set(&store, "key", &[0; 200]).unwrap();
+            }
+        }
+        let number = load_file(disk.as_ref(), Path::new(PATH), ENDLESS).unwrap().unwrap().number;
+        assert_eq!(open(&kill(&disk, store)).journal.damage(), None);
+        Seal { at, number, moment: Moment::default(), durable: at, parity: 0 }
+    };
+    run(&run(&[0; SEAL_BYTES]).encode());
 }

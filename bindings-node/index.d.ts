@@ -743,6 +743,8 @@ export class Store {
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the flush failed. The store then accepts no more
    * appends and must be reopened, unless the process only lacked a resource such as file
    * descriptors: then call again.
+   * @throws `SPANLOG_OFFLINE` if the messages at the positions of the error died with their disk
+   * before they were durable. This is reported once; the store continues on another disk.
    * @throws `SPANLOG_POISONED` if an earlier flush failed.
    */
   flush(): Promise<void>;

@@ -895,6 +895,8 @@ SPANLOG_API spanlog_status spanlog_message_property_at(
  * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the flush failed. The store then accepts no more
  *   appends and must be reopened, unless the process only lacked a resource such as file
  *   descriptors: then call again.
+ * - SPANLOG_STATUS_OFFLINE: the messages at the positions of the error died with their disk before
+ *   they were durable. This is reported once; the store continues on another disk.
  * - SPANLOG_STATUS_POISONED: an earlier flush failed.
  */
 SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_flush(

@@ -28,6 +28,8 @@ impl Store {
     ///     StorageError, FullError: The flush failed. The store then accepts no more appends and
     ///         must be reopened, unless the process only lacked a resource such as file
     ///         descriptors: then call again.
+    ///     OfflineError: The messages at the positions of the error died with their disk before
+    ///         they were durable. This is reported once; the store continues on another disk.
     ///     PoisonedError: An earlier flush failed.
     ///     ClosedError: The store was closed.
     fn flush(&self, py: Python<'_>) -> PyResult<()> {

@@ -23,6 +23,8 @@ use crate::store::{spanlog_store, store};
 /// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the flush failed. The store then accepts no more
 ///   appends and must be reopened, unless the process only lacked a resource such as file
 ///   descriptors: then call again.
+/// - SPANLOG_STATUS_OFFLINE: the messages at the positions of the error died with their disk before
+///   they were durable. This is reported once; the store continues on another disk.
 /// - SPANLOG_STATUS_POISONED: an earlier flush failed.
 #[must_use]
 #[unsafe(no_mangle)]

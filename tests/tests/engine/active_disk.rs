@@ -608,3 +608,22 @@ fn a_copy_returns_to_an_open_store_that_still_has_its_old_file() {
     assert!(machine.mem.stat(&old.path).unwrap().is_none());
     check_whole(&machine.mem, &store, 3 * OLD);
 }
+
+/// A disk that dies while a segment is created may keep such a file.
+#[test]
+fn an_unwritten_file_does_not_pass_for_the_copy_of_an_old_one() {
+    let (machine, store) = running(options());
+    let old = store.segments().unwrap().pop().unwrap().path;
+    machine.mem.set_read_only(&active_directory(&store), true);
+    store.run(Task::Probe).unwrap();
+    let copy = store.segments().unwrap().pop().unwrap().path;
+    append(&store, OLD..3 * OLD);
+    store.close().unwrap();
+    machine.mem.set_read_only(old.parent().unwrap(), false);
+    machine.mem.write(&copy, &vec![0; machine.mem.read(&old).unwrap().unwrap().len()]);
+    machine.set_unmounted(copy.parent());
+    let store = machine.open(bare_options());
+    bring_back(&machine, &store);
+    machine.probe_after(&store, 1000);
+    assert!(machine.mem.stat(&old).unwrap().is_some());
+}

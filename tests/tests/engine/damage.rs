@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::Role;
+use spanlog::config::{OnDamage, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
 use spanlog::read::PropertyFilter;
@@ -400,4 +400,112 @@ fn retention_continues_beside_a_job_in_a_bad_sector() {
     consume(&subject.cursor(CursorOptions::new())).unwrap();
     known_fault("unreadable-job-stops-retention", subject.expires());
     assert!(subject.drain(10) && subject.expires());
+}
+
+#[test]
+fn a_job_in_a_bad_sector_is_kept_while_others_could_be_moved() {
+    let subject = Subject::new();
+    let touched = subject.spoil_sector(3);
+    let cursor = subject.cursor(CursorOptions::new());
+    assert_eq!(cursor.poll(ReadLimits::new().max_messages(1), Duration::ZERO).unwrap().len(), 1);
+    consume(&cursor).unwrap();
+    assert!(!subject.expires());
+    subject.machine.end_faults();
+    subject.probe_after(HOUR_MS);
+    assert_eq!(consume(&cursor).unwrap(), ([vec![0], touched].concat(), vec![]));
+}
+
+/// Only the first read reports such a range, and the later ones omit its messages.
+#[test]
+fn a_cursor_reports_the_range_that_reads_skip() {
+    let subject = Subject::with(&options().on_damage(OnDamage::Skip));
+    let touched = subject.spoil_sector(3);
+    let range = consume(&subject.cursor(CursorOptions::new())).unwrap_err().range().unwrap();
+    assert!(touched.iter().all(|&at| range.contains(&subject.records[at as usize].start.get())));
+}
+
+/// Returns a running store whose only segment has `count` messages and a bad sector.
+fn young_store(count: usize, sector: u64) -> (Machine, Store) {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    for _ in 0..count {
+        store.append(&Message::new(TOPIC, 0, &[7; 2300])).unwrap();
+    }
+    store.flush().unwrap();
+    store.wait_indexed().unwrap();
+    let bad_sector = Some((store.segments().unwrap().remove(0).path, sector * PAGE_BYTES));
+    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    (machine, store)
+}
+
+fn drains_first_disk(store: &Store) -> bool {
+    store.set_role("/d0", Role::Draining).unwrap();
+    for _ in 0..10 {
+        store.run(Task::Move).unwrap();
+    }
+    !store.segments().unwrap()[0].path.starts_with("/d0")
+}
+
+/// A file system returns the zeros of a hole without asking its device.
+#[test]
+fn a_drain_gives_nothing_up_if_only_holes_can_be_read() {
+    let (machine, store) = young_store(1, 0);
+    assert!(!drains_first_disk(&store));
+    machine.end_faults();
+    machine.probe_after(&store, HOUR_MS);
+    assert!(drains_first_disk(&store));
+    let batch = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
+    batch.get(0).unwrap().decode_verified().unwrap();
+}
+
+#[test]
+fn a_crash_after_a_drain_costs_no_further_messages() {
+    for sector in 0..7 {
+        let (machine, store) = young_store(10, sector);
+        assert!(drains_first_disk(&store));
+        let last = store.append(&Message::new(TOPIC, 0, b"later")).unwrap();
+        store.flush().unwrap();
+        let disk = Arc::new(machine.mem.crash(&mut || false));
+        let store = open(&disk, small_store::bare_options()).unwrap();
+        assert!(store.watermarks().unwrap().appended >= last.end, "{sector}");
+        assert_eq!(store.read(TOPIC, 0, QueueOffset::new(10), ReadLimits::new()).unwrap().len(), 1);
+        assert_eq!(damaged(&store).len(), 1);
+    }
+}
+
+#[test]
+fn a_store_opens_after_a_drain_has_left_its_last_record_behind() {
+    // The second one also has the padding.
+    for sector in [5, 6] {
+        let (machine, store) = young_store(10, sector);
+        assert!(drains_first_disk(&store));
+        store.close().unwrap();
+        machine.open(small_store::bare_options()).close().unwrap();
+        let store = machine.open(small_store::bare_options());
+        let receipt = store.append(&Message::new(TOPIC, 0, b"later")).unwrap();
+        assert_eq!(receipt.queue_offset, QueueOffset::new(10));
+        assert_eq!(damaged(&store).len(), 1);
+    }
+}
+
+#[test]
+fn damage_on_a_frozen_disk_prolongs_no_probe() {
+    let [without, with] = [false, true].map(|has_damage| {
+        let mut subject = Subject::new();
+        subject.store.close().unwrap();
+        let scheduler = subject.machine.schedule();
+        subject.store = subject.machine.open(options());
+        if has_damage {
+            subject.flip(100);
+        }
+        unreadable(&subject.store);
+        subject.probe_after(0);
+        scheduler.set_delay(Some(Delay::Frozen("/d1".into())));
+        subject.probe_after(HOUR_MS);
+        let waited_ms = scheduler.waited_ms();
+        scheduler.set_delay(None);
+        scheduler.run_ready();
+        waited_ms
+    });
+    assert_eq!(with, without);
 }

@@ -360,3 +360,22 @@ fn a_disk_may_return_without_the_file() {
         check_sound(&machine.mem);
     }
 }
+
+#[test]
+fn an_empty_mount_point_is_no_disk_without_the_file() {
+    for is_reopened in [false, true] {
+        let machine = Machine::with_fast_streams();
+        let mut store = machine.open(options().segment_size(SEGMENT_BYTES));
+        append(&store, 0..LATER);
+        die(&machine, &store, None);
+        machine.set_unmounted(Some(Path::new("/d0")));
+        if is_reopened {
+            store.close().unwrap();
+            store = machine.open(bare_options());
+        }
+        machine.probe_after(&store, 60_000);
+        assert!(store.losses().unwrap()[0].is_offline, "{is_reopened}");
+        bring_back(&machine, &store);
+        check_whole(&machine.mem, &store, ALL);
+    }
+}

@@ -151,7 +151,9 @@ fn unknown_segments(
                 unknown.push(with_prefix(engine, found)?)
             }
             // The disk has died while the file was created, and another one has got the segment.
-            Some(_) if is_unlisted && is_unwritten(engine, &found) => unknown.push((found, None)),
+            Some(_) if is_unlisted && is_unwritten(engine, &found) == Some(true) => {
+                unknown.push((found, None));
+            }
             _ => {
                 log::debug!("only an opening can check {}", found.path.display());
                 return None;
@@ -169,21 +171,22 @@ fn needs_no_copy(engine: &Engine, old: &Segment) -> bool {
         && !engine.log.saved.has_failed(old.directory(), old.base())
 }
 
-fn is_unwritten(engine: &Engine, found: &SegmentLocation) -> bool {
+/// Returns `None` if the file cannot be read.
+fn is_unwritten(engine: &Engine, found: &SegmentLocation) -> Option<bool> {
     // The directory is not identified yet.
     let disk = engine.directories.unmonitored_disk();
     let file = found.clone();
     let check = move || Ok(file.len == 0 || !holds_records(disk.as_ref(), &file)?);
-    engine.directories.drives().call(found.directory, check).unwrap_or(false)
+    engine.directories.drives().call(found.directory, check).ok()
 }
 
 /// Returns true if a file is the segment that the queues expect in a gap of the log.
 fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
     let registry = engine.directories.registry();
     let base = found.base.get();
+    let has_stale = engine.log.stale_files.iter().any(|&(_, stale)| stale == found.base);
     let may_have_copy = engine.log.saved.has_failed(found.directory, found.base)
-        && (registry.missing_with(found.base) != [found.directory]
-            || engine.log.stale_files.iter().any(|&(_, stale)| stale == found.base));
+        && (registry.missing_with(found.base) != [found.directory] || has_stale);
     !engine.checkpoints.built_with_gaps()
         && !engine.options.read_only
         && !engine.log.acks.are_required()
@@ -191,6 +194,7 @@ fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
         && base.is_multiple_of(found.len)
         && found.base + found.len <= engine.log.flushed()
         && !may_have_copy
+        && (!has_stale || is_unwritten(engine, found) == Some(false))
         && registry.doubtful.iter().all(|range| range.end <= engine.log.appended().get())
 }
 

@@ -80,7 +80,7 @@ pub(crate) use failed_files::complete_prefix;
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
 pub(crate) use prefix::{OldFile, copy_prefix, renew_placeholder, write_placeholder};
 pub(crate) use recover::{lacks_only_head, may_lack_write};
-pub(crate) use relocate::{BadSectors, Relocation, finish_move};
+pub(crate) use relocate::{BadSectors, Relocation, finish_move, is_spoiled};
 pub(crate) use replica::is_replicated;
 pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};
 pub(crate) use seal::seal;

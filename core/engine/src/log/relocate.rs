@@ -11,7 +11,7 @@ use crate::directory::{Directories, Removal, set_aside};
 use crate::disk::{HEAD_BYTES, is_device_error};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
-use crate::files::segment::{Segment, SegmentLocation, increment_end, used_bytes};
+use crate::files::segment::{Segment, SegmentList, SegmentLocation, increment_end, used_bytes};
 use crate::log::Log;
 use crate::log::copy::{CopyError, CopyResult, SegmentCopy};
 use crate::log::examine::Examiner;
@@ -23,6 +23,9 @@ const RETRIES: u32 = 4;
 
 /// If more than one in so many bytes of a segment are unreadable, its disk fails as a whole.
 const BAD_SHARE: u64 = 8;
+
+/// Replaces the head of a record that lacks bytes in the copy. Its size is negative.
+const SPOILED_HEAD: [u8; HEAD_BYTES] = *b"\xff\xff\xff\xffLEFT";
 
 /// What a move does about sectors that stay unreadable (decision 119).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +46,8 @@ pub(crate) struct Relocation {
     /// The source, with the sectors that the copy lacks.
     sectors: Sectors,
     retries: u32,
+    /// The offset after the last byte other than zero that was read.
+    data_end: u64,
 }
 
 impl Relocation {
@@ -64,7 +69,8 @@ impl Relocation {
         let target = directories.allocator().create_moving(target, source.base(), used)?;
         let sectors = Sectors::new(directories, &source);
         let copy = SegmentCopy::new(source, target);
-        Ok(Self { directories: Arc::clone(directories), copy, used_end, sectors, retries: 0 })
+        let directories = Arc::clone(directories);
+        Ok(Self { directories, copy, used_end, sectors, retries: 0, data_end: 0 })
     }
 
     /// Returns the number of bytes that are copied, durable and verified.
@@ -106,16 +112,21 @@ impl Relocation {
         self.check_bad_bytes(MAX_LOCATED_BYTES)?;
         let written = self.copy.write_and_compare(&self.directories, at, bytes)?;
         self.copy.copied = end;
+        if written > 0 {
+            self.data_end = at + written;
+        }
         Ok(written)
     }
 
     /// Copies the bad sectors that have become readable.
     fn retry(&mut self, bad_sectors: BadSectors) -> CopyResult<()> {
-        for (at, bytes) in self.sectors.retry(self.copied_bytes()).map_err(CopyError::Source)? {
+        for (at, bytes) in self.sectors.retry(self.data_end).map_err(CopyError::Source)? {
             self.copy.write_and_compare(&self.directories, at, bytes)?;
         }
         self.check_bad_bytes(match bad_sectors {
             BadSectors::Refuse => 0,
+            // Even a dead disk returns the zeros of a hole.
+            BadSectors::LeaveBehind if self.data_end == 0 => 0,
             BadSectors::LeaveBehind => self.copied_bytes() / BAD_SHARE,
         })?;
         self.retries += 1;
@@ -148,7 +159,8 @@ impl Relocation {
             for range in found {
                 let bytes = range.positions.start - base..range.positions.end - base;
                 if self.sectors.has_bad(&bytes) {
-                    let head = vec![0xff; HEAD_BYTES.min((bytes.end - bytes.start) as usize)];
+                    let len = HEAD_BYTES.min((bytes.end - bytes.start) as usize);
+                    let head = SPOILED_HEAD[..len].to_vec();
                     self.copy.write_and_compare(&self.directories, bytes.start, head)?;
                 }
             }
@@ -217,6 +229,16 @@ impl Drop for Relocation {
             self.directories.drives().close_unnamed(target.directory(), file);
         }
     }
+}
+
+/// Returns true if a drain has given up the record at `position`. Its segment was durable then.
+pub(crate) fn is_spoiled(segments: &SegmentList, position: Position) -> Result<bool> {
+    let Some((segment, _)) = segments.file_at(position) else { return Ok(false) };
+    let mut head = [0; HEAD_BYTES];
+    Ok(segment.end() - position >= HEAD_BYTES as u64
+        // A full tmpfs cannot map a part that was never written.
+        && segment.map()?.read(position - segment.base(), &mut head).is_ok()
+        && head == SPOILED_HEAD)
 }
 
 /// Deletes the old files of a segment that was moved, and gives it its final name. See

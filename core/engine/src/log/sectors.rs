@@ -77,6 +77,7 @@ impl Sectors {
     ///
     /// # Errors
     /// Also if it then fails at any sample before `end`, so that the sectors are not to blame.
+    /// The byte before `end` is one of them, and must not be in a hole.
     pub(super) fn retry(&mut self, end: u64) -> Result<Vec<(u64, Vec<u8>)>> {
         let mut recovered = Vec::new();
         // Backwards and without the cache, since pages that are read ahead fail together.
@@ -89,6 +90,9 @@ impl Sectors {
         }
         if !self.bad.is_empty() {
             self.samples(end).try_for_each(|outcome| outcome.map(drop))?;
+            if end > 0 {
+                self.read_exactly(end - 1..end)??;
+            }
         }
         Ok(recovered)
     }

@@ -132,8 +132,7 @@ pub(super) fn read_with(
 #[cold]
 fn may_be_skipped(engine: &Engine, batch: &Batch, queue: &ConsumeQueue, error: &Error) -> bool {
     let at = batch.next.get();
-    // An error with a range is reported only once.
-    if error.range().is_none() && damage_of(engine, queue, at, error).is_some() {
+    if damage_of(engine, queue, at, error).is_some() {
         return true;
     }
     error.kind() == ErrorKind::Offline && end_of_placeholders(queue, at).is_ok_and(|end| end > at)
@@ -150,7 +149,8 @@ pub fn damage_of(
     error: &Error,
 ) -> Option<DamagedRange> {
     let may_be_damage = error.kind() == ErrorKind::Corrupt || is_device_error(error);
-    if !may_be_damage || engine.log.raw().expects_repair() {
+    // An error with a range must reach the caller, because later reads omit all of that range.
+    if !may_be_damage || error.range().is_some() || engine.log.raw().expects_repair() {
         return None;
     }
     let (_, entry) = queue.next_entry(offset, offset + 1).ok()??;

@@ -14,7 +14,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::RecordBuffer;
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::needs_rebuild;
-use crate::log::{Damaged, Scan, StopReason, lacks_only_head, may_lack_write};
+use crate::log::{Damaged, Scan, StopReason, is_spoiled, lacks_only_head, may_lack_write};
 use crate::options::OnDamage;
 use crate::record::Content;
 use crate::recovery::bridge::Bridge;
@@ -202,6 +202,12 @@ impl Survey {
             }
             let next = scan.next_record()?;
             let damage = scan.damage(&stop, next);
+            // The operator has accepted this loss. A node gets the records from its peers instead.
+            if self.acknowledged.is_none() && is_spoiled(&self.snapshot, at)? {
+                scan.advance_to(damage.range.end);
+                report.skipped.push(Damaged { range: at..scan.position(), ..damage });
+                continue;
+            }
             if self.is_tail(at, next)? {
                 let is_torn = next.is_some() || stop != StopReason::Unwritten;
                 report.torn_tail = if is_torn { Some(damage) } else { None };
@@ -237,7 +243,7 @@ impl Survey {
     /// So the log is corrupt at `at` if a queue refers to a valid record after it, or if the next
     /// valid record is older than the store time up to which RocketMQ had flushed.
     pub fn is_tail(&self, at: Position, next: Option<Position>) -> Result<bool> {
-        if at < self.flushed() {
+        if at < self.flushed() || is_spoiled(&self.snapshot, at)? {
             return Ok(false);
         }
         if is_new_root(self) && lacks_only_head(&self.snapshot, at)? {

@@ -99,6 +99,7 @@ impl Subject {
     fn run_mover(&self, steps: usize) -> bool {
         for _ in 0..steps {
             self.store.run(Task::Move).unwrap();
+            self.machine.clock.advance(1000);
         }
         self.store.segments().unwrap().iter().all(|segment| !segment.path.starts_with("/d1"))
     }
@@ -438,10 +439,11 @@ fn young_store(count: usize, sector: u64) -> (Machine, Store) {
     (machine, store)
 }
 
-fn drains_first_disk(store: &Store) -> bool {
+fn drains_first_disk(machine: &Machine, store: &Store) -> bool {
     store.set_role("/d0", Role::Draining).unwrap();
     for _ in 0..10 {
         store.run(Task::Move).unwrap();
+        machine.clock.advance(1000);
     }
     !store.segments().unwrap()[0].path.starts_with("/d0")
 }
@@ -450,10 +452,10 @@ fn drains_first_disk(store: &Store) -> bool {
 #[test]
 fn a_drain_gives_nothing_up_if_only_holes_can_be_read() {
     let (machine, store) = young_store(1, 0);
-    assert!(!drains_first_disk(&store));
+    assert!(!drains_first_disk(&machine, &store));
     machine.end_faults();
     machine.probe_after(&store, HOUR_MS);
-    assert!(drains_first_disk(&store));
+    assert!(drains_first_disk(&machine, &store));
     let batch = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
     batch.get(0).unwrap().decode_verified().unwrap();
 }
@@ -462,7 +464,7 @@ fn a_drain_gives_nothing_up_if_only_holes_can_be_read() {
 fn a_crash_after_a_drain_costs_no_further_messages() {
     for sector in 0..7 {
         let (machine, store) = young_store(10, sector);
-        assert!(drains_first_disk(&store));
+        assert!(drains_first_disk(&machine, &store));
         let last = store.append(&Message::new(TOPIC, 0, b"later")).unwrap();
         store.flush().unwrap();
         let disk = Arc::new(machine.mem.crash(&mut || false));
@@ -478,7 +480,7 @@ fn a_store_opens_after_a_drain_has_left_its_last_record_behind() {
     // The second one also has the padding.
     for sector in [5, 6] {
         let (machine, store) = young_store(10, sector);
-        assert!(drains_first_disk(&store));
+        assert!(drains_first_disk(&machine, &store));
         store.close().unwrap();
         machine.open(small_store::bare_options()).close().unwrap();
         let store = machine.open(small_store::bare_options());
@@ -508,4 +510,52 @@ fn damage_on_a_frozen_disk_prolongs_no_probe() {
         waited_ms
     });
     assert_eq!(with, without);
+}
+
+#[test]
+fn a_drain_gives_a_sector_its_time_however_often_the_step_runs() {
+    let subject = Subject::new();
+    subject.spoil_sector(3);
+    subject.store.set_role("/d1", Role::Draining).unwrap();
+    for _ in 0..20 {
+        subject.store.run(Task::Move).unwrap();
+    }
+    subject.machine.end_faults();
+    assert!(subject.run_mover(10));
+    assert!(unreadable(&subject.store).is_empty());
+}
+
+#[test]
+fn a_drain_keeps_the_old_file_of_a_disk_that_was_read_only() {
+    let subject = Subject::new();
+    subject.spoil_sector(3);
+    let mem = &subject.machine.mem;
+    assert!(!subject.drain(1));
+    mem.set_read_only(Path::new("/d1"), true);
+    assert!(subject.run_mover(10));
+    mem.set_read_only(Path::new("/d1"), false);
+    subject.machine.end_faults();
+    subject.probe_after(HOUR_MS);
+    subject.run_mover(20);
+    let is_kept = files(mem.as_ref(), Path::new("/d1")).iter().any(|file| file.1 == SEGMENT_BYTES);
+    known_fault("drain-deletes-its-only-rescue", is_kept);
+}
+
+#[test]
+fn a_probe_examines_a_bounded_part_of_the_log() {
+    let machine = Machine::default();
+    let store = machine.open(options().segment_size(16 << 20));
+    for _ in 0..3 {
+        store.append_durable(&Message::new(TOPIC, 0, &vec![7; 3 << 20])).unwrap();
+    }
+    store.wait_indexed().unwrap();
+    machine.mem.corrupt(&store.segments().unwrap()[0].path, 0, &vec![0; 9 << 20]).unwrap();
+    store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap_err();
+    let before = machine.disk.count(Operation::ReadAt);
+    store.run(Task::Probe).unwrap();
+    // Each read has 64 KiB, and other steps read 8 MiB.
+    known_fault(
+        "examination-holds-up-the-probe",
+        machine.disk.count(Operation::ReadAt) - before <= 128,
+    );
 }

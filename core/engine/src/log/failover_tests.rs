@@ -91,9 +91,9 @@ fn copy_contains_concurrent_appends() {
 }
 
 /// After a failed flush the system may drop pages and read the old content back. Staged bytes are
-/// still in memory. Bytes that were only in a mapping are lost, so the copy must be refused.
+/// still in memory. Bytes that were only in a mapping are lost.
 #[test]
-fn copy_with_lost_pages_is_refused() {
+fn lost_pages_never_count_as_durable() {
     for (path, from, is_recovered) in [
         (WritePath::Staged, 600, true),
         (WritePath::Mapped, 600, false),
@@ -105,10 +105,14 @@ fn copy_with_lost_pages_is_refused() {
         // As for a fast stream.
         world.log.tail.lock().unflushed.clear();
         let outcome = flush(&world, || world.disk.corrupt(failed, from, &[0; 512]).unwrap());
+        let outcome =
+            outcome.and_then(|()| world.log.flush_range(Position::ZERO..world.log.appended()));
         assert_eq!(outcome.is_ok(), is_recovered, "{path:?} {from}: {outcome:?}");
-        assert_eq!(world.log.status.poison_cause().is_none(), is_recovered);
-        assert_eq!(world.log.flushed().get(), if is_recovered { 2100 } else { 600 });
-        assert_eq!(is_on(&world, 0, "/d1"), is_recovered);
+        // Unflushed records are left behind, but a corrupt durable one stops the copy.
+        let has_moved = from >= 600;
+        assert_eq!(world.log.status.poison_cause().is_none(), has_moved);
+        assert_eq!(world.log.flushed().get(), if has_moved { 2100 } else { 600 });
+        assert_eq!(is_on(&world, 0, "/d1"), has_moved);
         if is_recovered {
             world.disk.lose(failed);
             assert_eq!(walk(&world.disk, 0).0, appended);

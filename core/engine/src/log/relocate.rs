@@ -21,6 +21,9 @@ use crate::log::sectors::{MAX_LOCATED_BYTES, Sectors};
 /// How often bad sectors are read again after the rest is copied: at once, and then after pauses.
 const RETRIES: u32 = 4;
 
+/// The last attempt is at least this long after the first one, in milliseconds.
+const PATIENCE_MS: i64 = 3000;
+
 /// If more than one in so many bytes of a segment are unreadable, its disk fails as a whole.
 const BAD_SHARE: u64 = 8;
 
@@ -46,6 +49,8 @@ pub(crate) struct Relocation {
     /// The source, with the sectors that the copy lacks.
     sectors: Sectors,
     retries: u32,
+    /// The steady time of the first of them.
+    first_retry_ms: Option<i64>,
     /// The offset after the last byte other than zero that was read.
     data_end: u64,
 }
@@ -70,7 +75,15 @@ impl Relocation {
         let sectors = Sectors::new(directories, &source);
         let copy = SegmentCopy::new(source, target);
         let directories = Arc::clone(directories);
-        Ok(Self { directories, copy, used_end, sectors, retries: 0, data_end: 0 })
+        Ok(Self {
+            directories,
+            copy,
+            used_end,
+            sectors,
+            retries: 0,
+            first_retry_ms: None,
+            data_end: 0,
+        })
     }
 
     /// Returns the number of bytes that are copied, durable and verified.
@@ -129,7 +142,12 @@ impl Relocation {
             BadSectors::LeaveBehind if self.data_end == 0 => 0,
             BadSectors::LeaveBehind => self.copied_bytes() / BAD_SHARE,
         })?;
-        self.retries += 1;
+        // The host may run the step more often than it asks for.
+        let now_ms = self.directories.clock().steady_ms();
+        let is_early = now_ms < *self.first_retry_ms.get_or_insert(now_ms) + PATIENCE_MS;
+        if !is_early || self.retries + 1 < RETRIES {
+            self.retries += 1;
+        }
         if self.retries == RETRIES { self.spoil_incomplete_records() } else { Ok(()) }
     }
 

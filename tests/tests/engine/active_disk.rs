@@ -627,3 +627,26 @@ fn an_unwritten_file_does_not_pass_for_the_copy_of_an_old_one() {
     machine.probe_after(&store, 1000);
     assert!(machine.mem.stat(&old).unwrap().is_some());
 }
+
+/// The write that hung was that of the padding, so the old file is whole after the thaw.
+#[test]
+fn a_copy_returns_to_an_open_store_that_uses_its_old_file() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(one_segment());
+    append(&store, 0..OLD);
+    store.flush().unwrap();
+    scheduler.set_delay(Some(Delay::Frozen("/d0".into())));
+    store.append_durable(&Message::new("long", 0, &[1; 30 << 10])).unwrap();
+    let copy = store.segments().unwrap().remove(0).path;
+    store.close().unwrap();
+    scheduler.set_delay(None);
+    machine.set_unmounted(copy.parent());
+    let store = machine.open(bare_options());
+    check(&store, 0..OLD);
+    bring_back(&machine, &store);
+    machine.probe_after(&store, 1000);
+    assert!(store.disks().unwrap().iter().all(|disk| disk.offline.is_none()));
+    assert!(!has_old_file(&machine.mem));
+    check_whole(&machine.mem, &store, OLD);
+}

@@ -21,8 +21,20 @@ use crate::log::{LogState, Purpose};
 /// The key index is rebuilt if each lookup would have to read more of the log.
 const MAX_SKIPPED_BYTES: u64 = 64 << 20;
 
-/// A file of a directory that is back, and what it lacks.
-type Returned = (SegmentLocation, Option<Prefix>);
+/// A file of a directory that is back.
+struct Returned {
+    file: SegmentLocation,
+    /// What it lacks.
+    prefix: Option<Prefix>,
+    /// The failed file of which it is the copy, if the log has used that meanwhile.
+    replaces: Option<Arc<Segment>>,
+}
+
+impl Returned {
+    fn new(file: SegmentLocation, prefix: Option<Prefix>) -> Self {
+        Self { file, prefix, replaces: None }
+    }
+}
 
 impl Engine {
     /// Accepts directories that have returned under another identity, if they match the log.
@@ -137,22 +149,26 @@ fn unknown_segments(
             Some(segment) if segment.directory() == id => drop(known.insert(base)),
             Some(_) if snapshot.prefix_at(base).is_some_and(|prefix| prefix.awaits(id)) => {}
             Some(_) if log.saved.has_failed(id, base) && !is_unlisted => {}
-            Some(_) if log.saved.has_failed(id, base) => unknown.push((found, None)),
+            Some(_) if log.saved.has_failed(id, base) => unknown.push(Returned::new(found, None)),
             // The mover deletes the old file of an interrupted move.
             Some(segment) if is_moving(segment.path()) => {}
             Some(segment) if is_moving(&found.path) && needs_no_copy(engine, segment) => {
-                unknown.push((found, None));
+                unknown.push(Returned::new(found, None));
             }
             None if log.stale_files.contains(&(id, base)) => {}
             _ if base < log.start() && !is_unlisted => {}
-            _ if base < log.start() => unknown.push((found, None)),
+            _ if base < log.start() => unknown.push(Returned::new(found, None)),
             None if registry.unsealed_from(base).is_some() => {}
             None if is_unlisted && fits_gap(engine, &found) => {
                 unknown.push(with_prefix(engine, found)?)
             }
             // The disk has died while the file was created, and another one has got the segment.
             Some(_) if is_unlisted && is_unwritten(engine, &found) == Some(true) => {
-                unknown.push((found, None));
+                unknown.push(Returned::new(found, None));
+            }
+            Some(old) if is_unlisted && is_copy_of(engine, &found, old) => {
+                let replaces = Some(Arc::clone(old));
+                unknown.push(Returned { replaces, ..with_prefix(engine, found)? });
             }
             _ => {
                 log::debug!("only an opening can check {}", found.path.display());
@@ -169,6 +185,14 @@ fn unknown_segments(
 fn needs_no_copy(engine: &Engine, old: &Segment) -> bool {
     engine.directories.drives().is_ready(old.directory())
         && !engine.log.saved.has_failed(old.directory(), old.base())
+}
+
+/// Returns true if a file has replaced `old` in a failover. That may have all records too.
+fn is_copy_of(engine: &Engine, found: &SegmentLocation, old: &Segment) -> bool {
+    engine.log.saved.has_failed(old.directory(), old.base())
+        && engine.log.snapshot().prefix_at(old.base()).is_none()
+        && fits_gap(engine, found)
+        && is_unwritten(engine, found) == Some(false)
 }
 
 /// Returns `None` if the file cannot be read.
@@ -203,16 +227,16 @@ fn with_prefix(engine: &Engine, found: SegmentLocation) -> Option<Returned> {
     let lost = engine.directories.registry().lost_positions();
     let lost_end = lost.iter().find(|lost| lost.contains(&found.base)).map(|lost| lost.end);
     if lost_end.is_none() && !engine.log.saved.has_failed_anywhere(found.base) {
-        return Some((found, None));
+        return Some(Returned::new(found, None));
     }
     // The directory is not identified yet.
     let disk = engine.directories.unmonitored_disk();
     let file = found.clone();
     let read = move || read_marker(disk.as_ref(), &file);
     let prefix = engine.directories.drives().call(found.directory, read).ok()?;
-    let Some(lost_end) = lost_end else { return Some((found, prefix)) };
+    let Some(lost_end) = lost_end else { return Some(Returned::new(found, prefix)) };
     let prefix = prefix.filter(|prefix| prefix.range.end == lost_end)?;
-    Some((found, Some(Prefix { state: PrefixState::Lost, ..prefix })))
+    Some(Returned::new(found, Some(Prefix { state: PrefixState::Lost, ..prefix })))
 }
 
 /// Puts the result of [`unknown_segments`] into the log, or has the files removed.
@@ -221,9 +245,13 @@ fn add_segments(engine: &Engine, segments: Vec<Returned>) {
     if engine.options.read_only || segments.is_empty() && log.gaps_are_lost() {
         return;
     }
-    for (found, prefix) in segments {
-        if log.install_without(&engine.directories.segment(found.clone()), None, prefix) {
-            remove_stale_files(engine, found.base);
+    for Returned { file: found, prefix, replaces } in segments {
+        if log.install_without(
+            &engine.directories.segment(found.clone()),
+            replaces.as_ref(),
+            prefix,
+        ) {
+            remove_old_files(engine, found.base, replaces.as_deref());
         } else {
             let is_expired = found.base < log.start();
             let removal = if is_expired { Removal::Expired } else { Removal::Failed(found.base) };
@@ -234,11 +262,13 @@ fn add_segments(engine: &Engine, segments: Vec<Returned>) {
 }
 
 /// Has the old files of a segment removed whose copy is back, unless they have its prefix.
-fn remove_stale_files(engine: &Engine, base: Position) {
+fn remove_old_files(engine: &Engine, base: Position, replaced: Option<&Segment>) {
     let snapshot = engine.log.snapshot();
     for row in engine.directories.registry().directories {
         let is_needed = snapshot.prefix_at(base).is_some_and(|prefix| prefix.awaits(row.id));
-        if engine.log.stale_files.contains(&(row.id, base)) && !is_needed {
+        let is_old = engine.log.stale_files.contains(&(row.id, base))
+            || replaced.is_some_and(|old| old.directory() == row.id);
+        if is_old && !is_needed {
             let path = row.path.join(segment_name(base));
             engine.directories.drives().remove_later(row.id, &path, Removal::Failed(base));
         }

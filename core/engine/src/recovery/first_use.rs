@@ -22,6 +22,8 @@ impl Survey {
             && table.backfill.is_none()
             && is_latest
             && is_complete
+            // Such records had entries without ever being durable.
+            && self.directories.registry().torn.is_empty()
             && table.start >= self.first_base()
             && self.watermarks.is_some()
             && self.options.on_damage != OnDamage::Truncate

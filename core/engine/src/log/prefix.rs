@@ -142,7 +142,9 @@ impl OldFile {
         let end = self.torn.end;
         let following = record_at(directories, old, end)?;
         let has_diverged = following.is_some() && following != record_at(directories, copy, end)?;
-        copy_prefix(directories, old, copy, self.torn.clone())?;
+        let is_cut = self.torn.is_empty() && cuts_padding(directories, old, end)?;
+        let torn = if is_cut { copy.end()..copy.end() } else { self.torn.clone() };
+        copy_prefix(directories, old, copy, torn)?;
         log::info!("the first records of {} are back", copy.path().display());
         // A corrupt record is repaired like any other one, and must not hide the rest.
         if has_diverged || !self.is_intact {
@@ -173,8 +175,11 @@ pub(crate) fn copy_prefix(
     }
     let base = target.base();
     let fillers = replace_torn(directories, target, &torn)?;
-    let marker = 0..MARKER_BYTES.min(torn.end - base);
-    for bytes in chunks(marker.end..torn.end - base).into_iter().chain([marker]) {
+    // A padding may reach into the one that the copy got at its last position.
+    let end =
+        fillers.iter().map(|(at, edge)| *at + edge.len() as u64).fold(torn.end, Position::max);
+    let marker = 0..MARKER_BYTES.min(end - base);
+    for bytes in chunks(marker.end..end - base).into_iter().chain([marker]) {
         let read = Arc::clone(source);
         let wanted = bytes.start..(torn.start - base).clamp(bytes.start, bytes.end);
         let mut chunk =
@@ -193,6 +198,19 @@ pub(crate) fn copy_prefix(
         })?;
     }
     Ok(())
+}
+
+/// Returns true if `end` is the last position for a padding, and within the head of the real one.
+fn cuts_padding(directories: &Directories, old: &Arc<Segment>, end: Position) -> Result<bool> {
+    if end + PADDING_BYTES != old.end() {
+        return Ok(false);
+    }
+    let last = old.len_bytes() - 2 * PADDING_BYTES..old.len_bytes();
+    let read = Arc::clone(old);
+    let bytes =
+        directories.drives().call_to_read(old.directory(), move || read.map()?.read_chunk(last))?;
+    let begins_at = |at: usize| bytes[at..].starts_with(&padding((bytes.len() - at) as u32));
+    Ok((1..PADDING_BYTES as usize).any(begins_at))
 }
 
 /// Returns the bytes other than zeros that `copy` gets in the range `torn`.

@@ -17,7 +17,7 @@ needs() {
         stress) needs test chaos kernel interop c-system ;;
 
         test) needs rust node python c languages source ;;
-        rust | long | fallbacks) echo file-systems git openssl python ;;
+        rust | long | fallbacks) echo file-systems git openssl python rsync ;;
         node) echo node ;;
         python) echo python uwsgi ;;
         c) echo cjson curl pkg-config python ;;
@@ -98,6 +98,7 @@ describe() {
     python) row install 'python3 python3-venv' 'has_version python3 3.11 && python3 -c "import ensurepip"' ;;
     rdkafka) row install librdkafka-dev 'has_header librdkafka/rdkafka.h' ;;
     redis) row install redis-tools 'have redis-check-rdb' ;;
+    rsync) row either rsync 'rsync --version' ;;
     strace) row install strace 'have strace' ;;
     systemd) row install systemd 'have systemd-analyze' ;;
     uwsgi) row either 'uwsgi-core uwsgi-plugin-python3' 'uwsgi_python3 --python-version' ;;

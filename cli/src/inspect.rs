@@ -9,6 +9,7 @@ use spanlog::report::Inspection;
 use spanlog_args::failure::Outcome;
 use spanlog_args::store::{StoreArgs, Target};
 
+use crate::copy::age_text;
 use crate::disks::directory_table;
 use crate::message::time_text;
 use crate::opening::Open;
@@ -94,6 +95,7 @@ fn positions(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
     }
     let rows = [
         ("state", state.to_owned()),
+        ("backup", age_text(inspection.backup_age_ms)),
         ("start", watermarks.start.to_string()),
         ("flushed", flushed),
         ("indexed", watermarks.indexed.to_string()),

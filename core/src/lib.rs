@@ -93,6 +93,7 @@ pub mod repair;
 pub mod report;
 pub mod state;
 
+mod backup;
 mod cursor;
 mod delay;
 mod describe;

@@ -27,7 +27,8 @@ use crate::cursor::{
 use crate::delay::ParkedMessage;
 use crate::handle::Store;
 use crate::host::{
-    DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, TopicReport, Watermarks,
+    BackupReport, DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, TopicReport,
+    Watermarks,
 };
 use crate::options::Options;
 use crate::replication::{Assignment, Replication};
@@ -579,6 +580,26 @@ table::operations! {
     #[sharing(long)]
     #[bindings(blocking, must_use)]
     fn restore(backup: impl AsRef<Path> as &Path) -> Restoration;
+
+    /// Makes a backup of the store, or adds what is new to an earlier one.
+    ///
+    /// A backup is a store with the same bytes at the same positions, and with the cursors and the
+    /// state of the same moment. It has only durable messages, and keeps those that expire here.
+    /// Each record is verified as it is copied. The store can be in use meanwhile, and can be open
+    /// read-only. After an interruption, call again to continue.
+    ///
+    /// # Arguments
+    /// - `path`: a new or empty directory, or a backup of this store that no program has changed.
+    ///
+    /// # Errors
+    /// - `Invalid`: `path` has another store, or a backup that this store does not continue.
+    /// - `Locked`: the backup is open for writing.
+    /// - `Corrupt`, `Offline`: some records cannot be read. The backup has all others.
+    /// - `Io`, `Full`: a file cannot be read or written.
+    /// - `Closed`: the store was closed.
+    #[sharing(long)]
+    #[bindings(blocking, must_use)]
+    fn backup(path: impl AsRef<Path> as &Path) -> BackupReport;
 
     // Moving segments
 

@@ -7,6 +7,7 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 
 use super::html::{escape, section};
 use super::{directories, log_bar, tables};
+use crate::copy::age_text;
 use crate::growth::Trend;
 use crate::health::Health;
 use crate::message::time_text;
@@ -106,6 +107,7 @@ fn figures(reports: &Reports, trend: Option<Trend>) -> String {
     let segments = counted(totals.segments as u64, "segment");
     let note = format!("{segments} of {}", bytes(inspection.segment_size));
     figure("size", &bytes(totals.segment_bytes), &note, "");
+    figure("last backup", &age_text(inspection.backup_age_ms), "", "");
     let is_full = totals.headroom_bytes == Some(0);
     let headroom = totals.headroom_bytes.map_or("unknown".into(), bytes);
     let note = format!("until {}", when_full(reports));

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
@@ -232,10 +233,10 @@ fn copy_preserves_messages() {
     let cli = Cli::filled(2000);
     let line =
         "copy @/new --copy-directory @/c --copy-directory @/d --copy-segment-size 16KiB --json";
-    let copied = cli.run(line).object();
-    assert_eq!((&copied["records"], &copied["is_sound"]), (&json!(2000), &json!(true)));
+    let copied = cli.run(line).object_with_warnings();
+    assert_eq!(copied["records"], 2000);
     assert_eq!(copied["segment_size"], 16_384);
-    let automatic = cli.run("copy @/automatic --copy-segment-size 0 --json").object();
+    let automatic = cli.run("copy @/automatic --copy-segment-size 0 --json").object_with_warnings();
     assert!(automatic["segment_size"].as_u64() >= Some(8 << 20));
     let messages = |root: &str| {
         let lines = cli.run(&format!("read --json --root @/{root}")).objects();
@@ -277,6 +278,33 @@ fn repeated_copy_adds_new_messages() {
     cli.run("verify").text();
     let cursors = cli.run("cursors list --json").objects();
     assert_eq!(cursors[0]["name"], "billing", "{cursors:?}");
+}
+
+#[test]
+fn rsync_takes_only_the_new_files_of_a_backup_to_another_place() {
+    let cli = Cli::filled(2000);
+    let transferred = || {
+        cli.run("copy @/backup").text();
+        // The window compares the times of the files to the nanosecond.
+        let mut rsync = Command::new("rsync");
+        rsync.args(["-aS", "--delete", "--modify-window=-1", "--out-format=%n"]);
+        let output = rsync.arg(cli.text("backup") + "/").arg(cli.path("far")).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let names = String::from_utf8(output.stdout).unwrap();
+        let is_numbered = |name: &&str| name.contains("/00000");
+        names.lines().filter(is_numbered).map(str::to_owned).collect::<Vec<_>>()
+    };
+    let first = transferred();
+    assert!(first.iter().filter(|name| name.starts_with("commitlog")).count() > 3, "{first:?}");
+    cli.run("append --topic web --queue 1 new").text();
+    let last_in = |dir| first.iter().rfind(|name| name.starts_with(dir)).unwrap().as_str();
+    assert_eq!(transferred(), [last_in("commitlog"), last_in("consumequeue/web/1")]);
+    assert!(cli.run("inspect --json").object()["backup_age_ms"].is_u64());
+    fs::remove_dir_all(cli.path("backup")).unwrap();
+    cli.run("verify --root @/far").text();
+    assert_eq!(bodies(&cli, "far"), bodies(&cli, "store"));
+    cli.run("append --topic web --queue 1 newer").text();
+    assert_eq!(cli.run("copy @/far --json").object()["records"], 1);
 }
 
 #[test]

@@ -34,7 +34,7 @@ use crate::index::consume_queue::Queues;
 use crate::index::indexer::Indexer;
 use crate::index::key_index::KeyIndex;
 use crate::index::missing::Losses;
-use crate::log::{Log, LogState};
+use crate::log::{Lineage, Log, LogState};
 use crate::options::Options;
 use crate::record::{Encoding, UniqueIds};
 
@@ -59,7 +59,8 @@ use crate::record::{Encoding, UniqueIds};
 ///    or `IndexFile::storing`.
 /// 5. Flushing: the turn of `flushed`, the `Flusher`'s `Log::flushing`, the `Appender`'s
 ///    `Log::tail`, `Log::started`, `Acks::state`. Never flush while you hold `tail`.
-/// 6. Saved progress: `Ceilings::state`, or `WatermarksFile::file` and `WatermarksFile::content`.
+/// 6. Saved progress: `Ceilings::state`, `Lineage::saved`, or `WatermarksFile::file` and
+///    `WatermarksFile::content`.
 /// 7. Directories: `Drives::writing_manifests`, `SavedOptions::file`, `Directories::probing`,
 ///    `Allocator::preallocated`, `Drives::state`, `Drive::state`. They come after 5 because appends
 ///    create segments and flushes move them.
@@ -192,6 +193,13 @@ impl Engine {
         &self.log
     }
 
+    /// Returns whether the store is a backup, and of which one.
+    #[inline]
+    #[must_use]
+    pub fn lineage(&self) -> &Lineage {
+        &self.log.lineage
+    }
+
     /// Returns the consume queues.
     #[inline]
     #[must_use]
@@ -284,5 +292,16 @@ impl Engine {
     pub fn check_writable(&self) -> Result<()> {
         self.check_open()?;
         self.log.status.check_not(LogState::ReadOnly)
+    }
+
+    /// Like [`Engine::check_writable`], before a caller changes cursors, state or topics. A backup
+    /// becomes a store of its own then, as it does with an append.
+    pub fn begin_change(&self) -> Result<()> {
+        self.check_writable()?;
+        if self.log.lineage.is_copy() {
+            self.log.lineage.leave_source(self.log.appended())?;
+            self.unlogged.has_own_records.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 }

@@ -34,7 +34,7 @@ use crate::cursor::vacate::{
     FewJobs, LastMove, end_of_expired_letters, expire_moved_letters, forget_lost_copies,
 };
 use crate::cursor::view::DelayedCounts;
-use crate::journal::{Claim, Journal, Limits, source_of};
+use crate::journal::{Claim, Journal, Limits};
 
 /// Appends the copy of the message at a position, and returns when it is as safe as the store can
 /// make it.
@@ -64,8 +64,6 @@ pub struct Cursors {
     last_move: Mutex<LastMove>,
     /// The last move could not be saved. None is tried before the next regular round of cleaning.
     has_wasted_copies: AtomicBool,
-    /// The option `deliver`, without which the target of a copy is opened.
-    delivers: bool,
 }
 
 impl Cursors {
@@ -74,7 +72,6 @@ impl Cursors {
         saved: SavedCursors,
         append_dead_letter: AppendDeadLetter,
         count_delayed: CountDelayed,
-        delivers: bool,
     ) -> Self {
         for entry in saved.entries.values() {
             entry.state().time.update(engine.clock());
@@ -93,7 +90,6 @@ impl Cursors {
             count_delayed,
             last_move: Mutex::default(),
             has_wasted_copies: AtomicBool::new(false),
-            delivers,
         };
         // Otherwise the journal would give up the room that it has.
         cursors.reserve_room();
@@ -639,9 +635,7 @@ impl Hold for Cursors {
 
     fn oldest_movable(&self) -> Oldest {
         let Ok(entries) = self.all() else { return Oldest::Unknown };
-        // Nothing fills a backup, whose reserve would only make it larger.
-        let is_backup = || self.journal.read(source_of).is_ok_and(|source| source.is_some());
-        if entries.is_empty() || !self.delivers && is_backup() {
+        if entries.is_empty() {
             return Oldest::None;
         }
         self.engine.index_if_possible();

@@ -73,7 +73,7 @@ impl Member {
         options: CursorOptions,
     ) -> Result<Self> {
         let engine = &cursors.engine;
-        engine.check_writable()?;
+        engine.begin_change()?;
         options.validate()?;
         check_topic(topic)?;
         engine.index_if_possible();

@@ -44,7 +44,7 @@ impl ParkingState {
 
     /// See [`Store::hand_over`](crate::Store::hand_over).
     pub fn hand_over(&mut self) -> Result<()> {
-        self.engine.check_writable()?;
+        self.engine.begin_change()?;
         prepare_for_broker(&self.engine)?;
         fill_reserved_offsets(&self.engine)?;
         self.write_broker_files()?;

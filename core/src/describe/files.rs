@@ -10,10 +10,11 @@ use spanlog_engine::disk::{Access, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::FileKind;
 use spanlog_engine::files::ceilings::SavedCeilings;
+use spanlog_engine::files::envelope::{self, Kind};
 use spanlog_engine::index::checkpoint::{
     Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue, decode_losses,
 };
-use spanlog_engine::log::{decode_damage, read_acknowledged};
+use spanlog_engine::log::{Ancestry, decode_damage, read_acknowledged};
 
 use crate::cursor::{CursorState, decode_value};
 use crate::delay::{HALF, ParkedSet};
@@ -94,6 +95,8 @@ pub fn describe_file(
         FileKind::Losses => vec![decode(whole("losses"), path, &read()?, losses)],
         FileKind::Damage => vec![decode(whole("damage"), path, &read()?, damaged_ranges)],
         FileKind::Parked => vec![decode(whole("parked set"), path, &read()?, parked_set)],
+        FileKind::Source => vec![decode(whole("source"), path, &read()?, ancestry)],
+        FileKind::LastBackup => vec![decode(whole("last backup"), path, &read()?, last_backup)],
         FileKind::Journal => vec![journal(whole("journal"), disk, path)?],
         FileKind::Replication => vec![membership(whole("replication"), disk, path)?],
         FileKind::Acknowledged => {
@@ -226,6 +229,23 @@ fn losses(mut element: Element, bytes: &[u8]) -> Option<Element> {
             element.add("offsets", format!("{}/{} {offsets:?}", name.0, name.1));
         }
     }
+    Some(element)
+}
+
+fn ancestry(mut element: Element, bytes: &[u8]) -> Option<Element> {
+    let ancestry = Ancestry::decode(bytes).ok()?;
+    element.add("descent", format!("{:?}", ancestry.descent).to_lowercase());
+    element.add("source", format!("{:016x}", ancestry.source));
+    element.add("group", format!("{:016x}", ancestry.group));
+    element.add("end", ancestry.end);
+    if let Some(time_ms) = ancestry.time_ms {
+        element.add("time_ms", time_ms);
+    }
+    Some(element)
+}
+
+fn last_backup(mut element: Element, bytes: &[u8]) -> Option<Element> {
+    element.add("time_ms", envelope::decode::<i64>(Kind::LastBackup, bytes).ok()?);
     Some(element)
 }
 

@@ -91,6 +91,9 @@ fn write_log(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     if let Some(capacity) = metrics.capacity_bytes {
         out.gauge("capacity_bytes", "Maximum space for the files of the store.", capacity)?;
     }
+    if let Some(age_ms) = metrics.backup_age_ms {
+        out.gauge("backup_age_seconds", "Age of the last complete backup.", age_ms / 1000)?;
+    }
     out.gauge("unflushed_bytes", "Bytes that are not durable.", appended.since(flushed))?;
     out.gauge("unindexed_bytes", "Bytes that are not indexed.", appended.since(indexed))
 }

@@ -172,6 +172,8 @@ pub struct Inspection {
     pub files: FileSpace,
     /// The option `capacity`, if it is set. It limits `store_bytes`, apart from some saved files.
     pub capacity_bytes: Option<u64>,
+    /// The time since the moment that the last complete backup has copied, if one was made.
+    pub backup_age_ms: Option<u64>,
     /// The part of `store_bytes` that the entries of the indexes take. They are in the root.
     pub index_bytes: u64,
     /// The disk of the root. It has no segments, unless a directory has the same `device`.
@@ -199,6 +201,18 @@ pub struct Inspection {
     pub journal_damage: Option<String>,
 }
 
+/// What a backup or its update has copied.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BackupReport {
+    /// Number of new records.
+    pub records: u64,
+    /// Their length in bytes.
+    pub bytes: u64,
+    /// The position up to which the backup has the log.
+    pub end: Position,
+}
+
 /// The metrics of a store. Counters start at 0 when the store is opened, except for those of
 /// appended messages and bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -217,6 +231,8 @@ pub struct Metrics {
     pub files: FileSpace,
     /// The option `capacity`, if it is set. It limits `store_bytes`, apart from some saved files.
     pub capacity_bytes: Option<u64>,
+    /// The time since the moment that the last complete backup has copied, if one was made.
+    pub backup_age_ms: Option<u64>,
     /// Number of messages that were ever appended to queues.
     pub appended_messages: u64,
     /// Number of bytes that were ever appended to the log, including the padding of segments.

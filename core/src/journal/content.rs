@@ -160,6 +160,11 @@ impl Content {
         &self.values
     }
 
+    /// Returns the end of the log at the last change.
+    pub fn position(&self) -> Position {
+        self.moment.position
+    }
+
     pub(super) fn into_values(self) -> Values {
         self.values
     }

@@ -28,6 +28,11 @@ pub fn forgotten_ms(values: &Values) -> Option<i64> {
     Some(i64::from_be_bytes(values.get(FORGOTTEN)?.try_into().ok()?))
 }
 
+/// Returns the change that sets that time.
+pub(super) fn forgetting_time(engine: &Engine) -> Change {
+    (FORGOTTEN.to_owned(), Some(engine.clock().now_ms().to_be_bytes().to_vec()))
+}
+
 /// The key of [`forgotten_before`].
 pub(super) const FORGOTTEN_BEFORE: &str = "$forgotten-before";
 

@@ -24,7 +24,7 @@ use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::options::{Options as EngineOptions, Origin};
 
 use crate::journal::content::{Content, ENDLESS};
-use crate::journal::deletions::{Deletions, FORGOTTEN_BEFORE, SLAVE_END};
+use crate::journal::deletions::{Deletions, FORGOTTEN_BEFORE, SLAVE_END, forgetting_time};
 use crate::journal::format::{Change, Moment, change_bytes};
 use crate::journal::policy::{
     POLICY, apply_policy, encode_options, encode_policy, has_group_options,
@@ -39,12 +39,6 @@ use crate::journal::successor::Successor;
 use crate::journal::topics::{Unpublished, decode_expirations, has_outdated_expiration};
 use crate::journal::values::{Values, number_at};
 use crate::options::Options;
-
-/// The key of the id of the store from which this one was last copied.
-pub(super) const SOURCE: &str = "$source";
-
-/// The key of the end of this store's log after that copy.
-pub(super) const COPIED: &str = "$copied";
 
 /// The key of the id of the store that has led the group first.
 const ORIGIN: &str = "$origin";
@@ -89,16 +83,6 @@ pub struct Journal {
     /// durably.
     updates: AtomicU64,
     flushed_updates: AtomicU64,
-}
-
-/// Returns the id of the store from which the one with these values was last copied.
-pub fn source_of(values: &Values) -> Option<u64> {
-    number_at(values, SOURCE)
-}
-
-/// Returns the end of the log of a backup after its last complete copy.
-pub fn copied_to(values: &Values) -> Option<Position> {
-    number_at(values, COPIED).map(Position::new)
 }
 
 impl Journal {
@@ -592,6 +576,11 @@ impl Journal {
         self.follow_policy()
     }
 
+    /// Like [`Journal::follow`], but leaves the deleted topics of a backup as they are.
+    pub fn apply_records(&self) -> Result<()> {
+        self.with(|state| state.catch_up(&self.engine))
+    }
+
     /// Deletes the messages of queues below these offsets, durably. This works on a full disk.
     ///
     /// # Errors
@@ -653,7 +642,7 @@ impl Journal {
     fn remove_topics(&self, topics: &BTreeSet<String>) -> Result<()> {
         let engine = &self.engine;
         // The engine forgets at once, which must not put it ahead of the ended ids or of this time.
-        self.with(|state| state.write(engine, &mut [state.forgetting_time(engine)], true))?;
+        self.with(|state| state.write(engine, &mut [forgetting_time(engine)], true))?;
         self.flush()?;
         begin_forgetting(engine, topics)?;
         self.with(|state| state.remove_deletions(engine))?;
@@ -826,27 +815,24 @@ impl Journal {
         })
     }
 
-    /// Replaces the map, durably, by one that the store with the id `source` has exported, and
-    /// applies the later changes. Requires: this store has the records of the other one.
-    pub fn import(&self, exported: Content, source: u64) -> Result<()> {
+    /// Replaces the map, durably, by one that another store has exported, and applies the later
+    /// changes and the `deletions`. Requires: this store has the records of the other one.
+    pub fn import(&self, exported: Content, deletions: Deletions) -> Result<()> {
         let engine = &self.engine;
         self.with(|state| {
             let next = exported.moment.next.min(next_offset(engine));
             state.content = exported;
             state.restart(Moment { position: engine.log().visible().end(), next });
             state.catch_up(engine)?;
-            state.content.apply(&mut (SOURCE.to_owned(), Some(source.to_be_bytes().to_vec())));
-            let end = engine.log().appended().get();
-            state.content.apply(&mut (COPIED.to_owned(), Some(end.to_be_bytes().to_vec())));
             // These are about the files of the other store.
             for key in [FORGOTTEN_BEFORE, SLAVE_END, DAMAGED] {
                 state.content.apply(&mut (key.to_owned(), None));
             }
             // The other store may have deleted records that no copy has got.
             state.content.set_all_unlogged();
-            Ok(())
+            state.merge_deletions(engine, deletions)
         })?;
-        self.hide_deleted()?;
+        self.fit_expired()?;
         self.flush()
     }
 

@@ -53,7 +53,7 @@ pub(crate) use deletions::{
 pub(crate) use file::repair_file;
 pub use file::write_file;
 pub(crate) use format::{CURSORS, Change, TABLE};
-pub(crate) use map::{IDS, Journal, copied_to, source_of};
+pub(crate) use map::{IDS, Journal};
 #[cfg(feature = "replication")]
 pub(crate) use notices::decode_notice;
 pub(crate) use policy::POLICY;

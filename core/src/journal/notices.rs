@@ -4,19 +4,17 @@
 
 use std::collections::BTreeSet;
 
-#[cfg(feature = "replication")]
-use spanlog_engine::base::offsets::NextOffsets;
-use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::offsets::{NextOffsets, Position};
 use spanlog_engine::engine::append::write_notice;
-#[cfg(feature = "replication")]
 use spanlog_engine::engine::deletions::reset_queues;
 use spanlog_engine::error::Result;
 
-use crate::journal::deletions::{Deletions, FORGOTTEN_BEFORE, changes_between, forgotten_before};
-#[cfg(feature = "replication")]
 use crate::journal::deletions::{
-    SLAVE_END, decode_deletion, decode_deletions, save_deletions, slave_end,
+    Deletions, FORGOTTEN_BEFORE, changes_between, decode_deletions, forgetting_time,
+    forgotten_before,
 };
+#[cfg(feature = "replication")]
+use crate::journal::deletions::{SLAVE_END, decode_deletion, save_deletions, slave_end};
 #[cfg(feature = "replication")]
 use crate::journal::format::decode_changes;
 use crate::journal::format::{Change, change_bytes, put_change};
@@ -70,7 +68,6 @@ impl Journal {
     }
 
     /// Like [`reset_queues`], and removes their deletions from the map.
-    #[cfg(feature = "replication")]
     pub fn reset_queues(&self, offsets: &NextOffsets) -> Result<()> {
         let engine = &self.engine;
         if !self.is_usable() {
@@ -80,7 +77,7 @@ impl Journal {
             let mut listed = decode_deletions(state.content.values());
             listed.retain(|name, _| offsets.contains_key(name));
             let mut changes = changes_between(&listed, &Deletions::new());
-            changes.push(state.forgetting_time(engine));
+            changes.push(forgetting_time(engine));
             state.write(engine, &mut changes, true)
         })?;
         self.flush()?;

@@ -23,13 +23,13 @@ use spanlog_engine::maintenance::loss::offline_positions;
 
 use crate::journal::content::Content;
 use crate::journal::deletions::{DELETED, FORGOTTEN};
-use crate::journal::map::{COPIED, IDS, Journal, SOURCE, source_of};
+use crate::journal::map::{IDS, Journal};
 use crate::journal::records::{SNAPSHOT, keeps_snapshots};
 use crate::journal::values::number_at;
 
 /// Entries with these prefixes alone are not worth a snapshot. A store in which everything is
 /// deleted thus stops writing.
-const BOOKKEEPING: [&str; 5] = [SNAPSHOT, SOURCE, COPIED, DELETED, FORGOTTEN];
+const BOOKKEEPING: [&str; 3] = [SNAPSHOT, DELETED, FORGOTTEN];
 
 /// Nor are they worth a new segment together with these, which only recognize repeated calls until
 /// they expire: ids, the calls of clients, and the index of the times of expiry.
@@ -46,8 +46,6 @@ const LONG_PAUSE_MS: i64 = 3_600_000;
 #[derive(Debug)]
 pub struct Snapshots {
     journal: Arc<Journal>,
-    /// The option `deliver`, which is off in the target of a backup.
-    delivers: bool,
     /// Held while one is written.
     last: Mutex<Last>,
 }
@@ -66,8 +64,8 @@ impl Last {
 }
 
 impl Snapshots {
-    pub fn new(journal: &Arc<Journal>, delivers: bool) -> Self {
-        Self { journal: Arc::clone(journal), delivers, last: Mutex::default() }
+    pub fn new(journal: &Arc<Journal>) -> Self {
+        Self { journal: Arc::clone(journal), last: Mutex::default() }
     }
 
     /// Writes a logged checkpoint if one is due. After a failure, the next call tries again.
@@ -87,12 +85,12 @@ impl Snapshots {
         self.publish_changes();
     }
 
-    /// Copies the changes to the log that no append has followed, unless the store may be a backup.
+    /// Copies the changes to the log that no append has followed.
     fn publish_changes(&self) {
         let engine = &self.journal.engine;
         self.attempt(|| {
             if engine.unlogged().is_set()
-                && self.may_append()?
+                && self.may_append()
                 && self.journal.with(|state| Ok(is_worth_publishing(engine, &state.content)))?
             {
                 self.journal.publish()?;
@@ -101,16 +99,10 @@ impl Snapshots {
         });
     }
 
-    /// Returns false if an append might hang, or the store may be a backup, which could not be
-    /// updated after one.
-    fn may_append(&self) -> Result<bool> {
+    /// Returns false if an append might hang, or the log has to stay equal to another one.
+    fn may_append(&self) -> bool {
         let engine = &self.journal.engine;
-        if !is_original(engine) || !is_active_disk_ready(engine) {
-            return Ok(false);
-        }
-        // A backup may have begun as a copy of the files of its source, with their manifests.
-        Ok(engine.unlogged().has_own_records()
-            || self.delivers && self.journal.read(source_of)?.is_none())
+        !engine.lineage().is_copy() && is_original(engine) && is_active_disk_ready(engine)
     }
 
     fn attempt(&self, write: impl FnOnce() -> Result<()>) {
@@ -134,7 +126,7 @@ impl Snapshots {
     /// Writes a checkpoint and a snapshot, if the log needs one without the records before `end`.
     fn renew_checkpoint(&self, end: Position) -> Result<()> {
         let engine = &self.journal.engine;
-        if !self.may_append()? {
+        if !self.may_append() {
             return Ok(());
         }
         let mut last = self.last.lock();
@@ -153,8 +145,8 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Writes a snapshot if the log would lack one without the records before `end`. In what may be
-    /// a backup, leaves that to the next append.
+    /// Writes a snapshot if the log would lack one without the records before `end`. In a copy,
+    /// leaves that to the next append.
     fn renew(&self, end: Position) -> Result<()> {
         let engine = &self.journal.engine;
         // Without the lock of the journal, because this may wait for a disk.
@@ -176,7 +168,7 @@ impl Snapshots {
             }
             Ok(true)
         })?;
-        if is_pending && self.may_append()? {
+        if is_pending && self.may_append() {
             engine.log().flush_to(self.journal.publish()?)?;
             last.note_snapshot(engine);
             engine.directories().probe();

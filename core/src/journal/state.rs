@@ -9,7 +9,7 @@ use spanlog_engine::directory::check_present;
 use spanlog_engine::directory::retention::Capacity;
 use spanlog_engine::engine::background::charged_bytes;
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
-use spanlog_engine::engine::deletions::{is_being_forgotten, latest_store_ms};
+use spanlog_engine::engine::deletions::is_being_forgotten;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, private_dir};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, expire_below, set_expired};
@@ -17,8 +17,8 @@ use spanlog_engine::log::LogState;
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::{
-    DELETED, Deletions, FORGOTTEN, changes_between, copied_deletions, decode_deletions,
-    forgotten_ms, save_deletions,
+    DELETED, Deletions, changes_between, copied_deletions, decode_deletions, forgetting_time,
+    save_deletions,
 };
 use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, EVERYTHING, Moment};
@@ -343,22 +343,13 @@ impl State {
         }
     }
 
-    /// Returns the change that records when topics were forgotten. A backup relies on each time
-    /// being a new one, and not before their messages, even if the clock was set back.
-    pub fn forgetting_time(&self, engine: &Engine) -> Change {
-        let earlier_ms = forgotten_ms(self.content.values()).unwrap_or(0);
-        let now_ms = engine.clock().now_ms().max(latest_store_ms(engine));
-        let time_ms = now_ms.max(earlier_ms.saturating_add(1));
-        (FORGOTTEN.to_owned(), Some(time_ms.to_be_bytes().to_vec()))
-    }
-
     /// Removes the deletions of the queues that are being forgotten, from the map and then from the
     /// engine.
     pub fn remove_deletions(&mut self, engine: &Engine) -> Result<()> {
         let mut kept = engine.queues().deletions();
         kept.retain(|(topic, id), _| !is_being_forgotten(engine, topic, *id));
         let mut changes = changes_between(&decode_deletions(self.content.values()), &kept);
-        changes.push(self.forgetting_time(engine));
+        changes.push(forgetting_time(engine));
         self.write(engine, &mut changes, true)?;
         save_deletions(engine, kept)
     }

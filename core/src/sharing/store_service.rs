@@ -93,7 +93,7 @@ impl Service for LocalStore {
     fn needed_trust(&self, request: &[u8]) -> Result<Trust> {
         Ok(match decode(request)? {
             Request::Operation("join_group" | "assign", _) => Trust::Process,
-            Request::Operation("add_directory" | "restore", _) => Trust::Directories,
+            Request::Operation("add_directory" | "backup" | "restore", _) => Trust::Directories,
             Request::Configure(changes) => Trust::to_configure(&changes.0.directories),
             _ => Trust::Store,
         })

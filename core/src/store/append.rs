@@ -1,4 +1,4 @@
-//! Appending messages, and records of other stores.
+//! Appending messages.
 
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
@@ -6,12 +6,11 @@ use std::time::Duration;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Clock;
-use spanlog_engine::engine::append::{Receipt, append_record};
+use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::engine::backfill::with_backfill;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::log::Purpose;
-use spanlog_engine::maintenance::cleaner::skip_first_segment;
-use spanlog_engine::record::{Message, MessageView, property, record_bytes};
+use spanlog_engine::record::{Message, property, record_bytes};
 
 use crate::delay::prepare;
 use crate::delay::record::due_ms;
@@ -158,24 +157,6 @@ impl LocalStore {
         with_backfill(&self.engine, || {
             when_writable(&self.engine, &self.cleaner, || self.with_quota(topic, write_charged))
         })
-    }
-
-    /// Appends a record of another store. Only its position is changed; its queue continues after
-    /// it. Requires: no other thread appends.
-    pub(crate) fn append_raw_record(&self, view: &MessageView<'_>) -> Result<()> {
-        let engine = &self.engine;
-        when_writable(engine, &self.cleaner, || engine.log().admit(Purpose::Message))?;
-        append_record(engine, view)?;
-        self.ids.reset();
-        engine.notify_appended();
-        Ok(())
-    }
-
-    /// Prepares an empty store for queues that start above offset 0. RocketMQ treats the entries
-    /// before a queue's first message as expired only if the log starts above position 0.
-    pub(crate) fn prepare_for_later_offsets(&self) -> Result<()> {
-        let is_new = self.engine.log().appended() == Position::ZERO;
-        if is_new { skip_first_segment(&self.engine) } else { Ok(()) }
     }
 }
 

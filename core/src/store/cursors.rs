@@ -27,27 +27,27 @@ impl LocalStore {
         name: &str,
         options: &CursorOptions,
     ) -> Result<()> {
-        self.engine.check_writable()?;
+        self.engine.begin_change()?;
         self.cursors.configure(topic, name, options, Origin::Configuration)
     }
 
     pub(crate) fn copy_cursor(&self, topic: &str, from: &str, to: &str) -> Result<()> {
-        self.engine.check_writable()?;
+        self.engine.begin_change()?;
         self.cursors.copy(topic, from, to)
     }
 
     pub(crate) fn reset_cursor(&self, topic: &str, name: &str, seek: Seek) -> Result<()> {
-        self.engine.check_writable()?;
+        self.engine.begin_change()?;
         self.cursors.reset(topic, name, seek)
     }
 
     pub(crate) fn delete_cursor(&self, topic: &str, name: &str) -> Result<()> {
-        self.engine.check_writable()?;
+        self.engine.begin_change()?;
         self.cursors.remove(topic, name)
     }
 
     pub(crate) fn set_cursors(&self, all: &[CursorOffsets]) -> Result<()> {
-        self.engine.check_writable()?;
+        self.engine.begin_change()?;
         for cursor in all {
             check_topic(&cursor.topic)?;
             check_name(&cursor.name)?;

@@ -36,6 +36,7 @@ impl LocalStore {
             self.cancel_delayed(topic, |_| true)?;
         }
         self.check_deletable(topic)?;
+        self.engine.begin_change()?;
         // Here, because only this call adds to them.
         self.limit_deleted_topics();
         let mut cursors = self.cursors.all()?;

@@ -194,7 +194,7 @@ impl DeletedIds {
         }
         let mut receipt = entry.record.receipt;
         if receipt.end > self.engine.log().start() {
-            // This store is a backup, in which these positions belong to other records.
+            // This store is a copy, in which these positions may belong to other records.
             receipt.position = Position::ZERO;
             receipt.end = Position::ZERO;
         }

@@ -75,7 +75,7 @@ impl LocalStore {
     }
 
     pub(crate) fn purge(&self, topic: &str, name: &str, state: JobState) -> Result<u64> {
-        self.engine.check_writable()?;
+        self.engine.begin_change()?;
         if state == JobState::Running {
             let text = "state is \"running\": it must be ready, delayed or dead";
             return Err(Error::new(ErrorKind::Invalid, text));
@@ -108,7 +108,7 @@ impl LocalStore {
     }
 
     pub(crate) fn redrive(&self, topic: &str, name: &str, max: Option<u32>) -> Result<u64> {
-        self.engine.check_writable()?;
+        self.engine.begin_change()?;
         self.engine.log().status().check_not(LogState::Following)?;
         let log = self.engine.log();
         let appender = TermAppender { store: self, term: log.acks().term(), start: log.appended() };

@@ -14,7 +14,7 @@ use spanlog_engine::engine::background::{
 };
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{ACKNOWLEDGED, LOCK, private_dir, with_remedy};
-use spanlog_engine::log::end_incomplete_segment;
+use spanlog_engine::log::{Descent, end_incomplete_segment};
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold, clean_step};
 use spanlog_engine::maintenance::loss::announce_losses;
 use spanlog_engine::maintenance::mover::{Mover, move_step};
@@ -34,12 +34,14 @@ use crate::store::task::Task;
 use crate::store::topics::LimitedTopics;
 use crate::store::writable::when_writable;
 
-/// How often the step that delivers looks whether there are enough followers again.
+/// How often the step that delivers looks whether it may do so again.
 const FOLLOWER_POLL_MS: i64 = 250;
 
 /// The parts of an open store.
 pub struct LocalStore {
     pub engine: Arc<Engine>,
+    /// The file system as it was given. That of the engine may refuse changes.
+    pub(crate) disk: Arc<dyn Disk>,
     /// The options with which the store was opened. The engine has those that are saved.
     pub options: Options,
     pub cursors: Arc<Cursors>,
@@ -159,7 +161,10 @@ impl LocalStore {
         };
         let opened = recovery::open(disk, clock, root, &options.for_engine(), rewind, &load)?;
         let was_clean = opened.recovery.was_clean;
-        let store = Self::new(opened, options);
+        let store = Self::new(opened, disk, options);
+        if options.replicates() && !options.read_only {
+            store.engine.begin_change()?;
+        }
         // Before anything can append, which closing the store may do too.
         store.replica.load()?;
         if !options.read_only {
@@ -179,12 +184,16 @@ impl LocalStore {
         Ok(store)
     }
 
-    fn new(opened: Opened<(Arc<Journal>, SavedCursors)>, options: &Options) -> Self {
+    fn new(
+        opened: Opened<(Arc<Journal>, SavedCursors)>,
+        disk: &Arc<dyn Disk>,
+        options: &Options,
+    ) -> Self {
         let Opened { engine, loaded: (journal, saved_cursors), recovery, lock } = opened;
         let parking = Arc::new(Parking::new(&engine, options.deliver));
         let deleted_ids = Arc::new(DeletedIds::new(&engine, &journal));
         let grants = Arc::new(Grants::new(&engine));
-        let snapshots = Arc::new(Snapshots::new(&journal, options.deliver));
+        let snapshots = Arc::new(Snapshots::new(&journal));
         let mut cursors = None;
         let mut limited = None;
         // Dead letters need the cleaner, which needs the cursors.
@@ -192,7 +201,7 @@ impl LocalStore {
             let append = append_dead_letter(&engine, cleaner);
             let parked = Arc::clone(&parking);
             let count_delayed = Box::new(move || parked.lock().count_delayed());
-            let new = Cursors::new(&engine, saved_cursors, append, count_delayed, options.deliver);
+            let new = Cursors::new(&engine, saved_cursors, append, count_delayed);
             let cursors = cursors.insert(Arc::new(new));
             let limited = limited.insert(Arc::new(LimitedTopics::new(&engine, &journal, cursors)));
             // In this order, a message that is delivered in between is held by one of the two.
@@ -220,6 +229,7 @@ impl LocalStore {
             steps: Mutex::default(),
             view: engine.options().read_only.then(|| Arc::new(ReadOnlyView::new(&engine))),
             lock: Mutex::new(lock),
+            disk: Arc::clone(disk),
             options: options.in_effect(engine.options()),
             recovery,
             parking,
@@ -314,7 +324,7 @@ impl LocalStore {
                 let cleaner = Arc::clone(&self.cleaner);
                 let mut deliver = self.parking.step();
                 Box::new(move |now_ms| {
-                    if engine.log().acks().lacks_followers() {
+                    if engine.log().acks().lacks_followers() || is_unused_backup(&engine) {
                         return Ok(Next::At(now_ms + FOLLOWER_POLL_MS));
                     }
                     cleaner.with_room(|| deliver(now_ms))
@@ -406,6 +416,12 @@ impl Drop for LocalStore {
     }
 }
 
+/// Returns true if a delivery would end the updates of a backup that was merely opened.
+fn is_unused_backup(engine: &Engine) -> bool {
+    let is_backup = engine.lineage().get().is_some_and(|known| known.descent == Descent::Backup);
+    is_backup && !engine.waiting().has_waiters()
+}
+
 /// Without its file, all records would count as acknowledged. With an empty one, none does.
 fn replace_lost_watermark(disk: &dyn Disk, root: &Path) -> Result<()> {
     let path = private_dir(root).join(ACKNOWLEDGED);
@@ -472,6 +488,9 @@ fn append_dead_letter(engine: &Arc<Engine>, cleaner: &Weak<Cleaner>) -> AppendDe
     Box::new(move |message, original| {
         let cleaner = cleaner.upgrade();
         engine.check_open()?;
+        if engine.lineage().is_copy() {
+            return Err(Error::new(ErrorKind::Invalid, "a backup writes no dead letters"));
+        }
         let cleaner = cleaner.expect("a store is closed before it is dropped");
         let term = engine.log().acks().term();
         let receipt = when_writable(&engine, &cleaner, || engine.write_ending(message, original))?;

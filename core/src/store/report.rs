@@ -3,12 +3,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use spanlog_engine::base::offsets::NextOffsets;
 use spanlog_engine::directory::retention::{Directory, Usage};
 use spanlog_engine::engine::background::{file_space, index_bytes};
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::engine::damage::{report_damage, review_damage};
-use spanlog_engine::engine::losses::assigned_end;
 use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::Segment;
 use spanlog_engine::index::missing::Loss;
@@ -125,6 +123,7 @@ impl LocalStore {
             store_bytes: files.total_bytes(),
             files,
             capacity_bytes: self.capacity_bytes(),
+            backup_age_ms: self.backup_age_ms(),
             index_bytes: index_bytes(&self.engine),
             root_disk: self.root_disk(),
             directories,
@@ -161,6 +160,7 @@ impl LocalStore {
             store_bytes: files.total_bytes(),
             files,
             capacity_bytes: self.capacity_bytes(),
+            backup_age_ms: self.backup_age_ms(),
             appended_messages: ends.fold(0, u64::saturating_add),
             appended_bytes: engine.log().appended().get(),
             refused_appends: get(&counters.refused_appends),
@@ -216,16 +216,6 @@ impl LocalStore {
 
     fn capacity_bytes(&self) -> Option<u64> {
         Some(self.engine.policy().capacity).filter(|&capacity| capacity > 0)
-    }
-
-    /// Returns the next offset of each queue, counting missing records too.
-    pub(crate) fn queue_ends(&self) -> Result<NextOffsets> {
-        let mut ends = NextOffsets::new();
-        for queue in self.engine.queues().all() {
-            let end = assigned_end(&self.engine, &queue)?;
-            ends.insert((queue.topic().to_owned(), queue.id()), end);
-        }
-        Ok(ends)
     }
 
     /// Like [`Self::queues`], but includes messages that were deleted with their topic.

@@ -16,7 +16,7 @@ impl LocalStore {
         update: &StateUpdate<'_>,
         call: Option<Call>,
     ) -> Result<bool> {
-        self.engine.check_writable()?;
+        self.engine.begin_change()?;
         update.validate()?;
         let term = self.journal.term();
         let mut call = call;

@@ -72,7 +72,7 @@ fn back_up(root: &str, target: &str) -> Outcome {
     let source = Store::open(root, Options::new().read_only(true))?;
     let disk = Arc::new(FaultDisk::new(Arc::new(OsDisk::new())));
     disk.set_limits(Limits { step_bytes: source.options().segment_size, ..Limits::DEFAULT });
-    let options = Options::new().capacity(1 << 30).deliver(false);
+    let options = Options::new().capacity(1 << 30).segment_size(source.options().segment_size);
     let target = Store::open_on(disk, Arc::new(Clock::system()), Path::new(target), options)?;
     let mut copy = StoreCopy::new(&source, &target)?;
     for line in std::io::stdin().lines() {

@@ -6,12 +6,12 @@ use spanlog::internal::disk::Disk;
 
 use super::Guarantee::Space;
 use super::guarantees::{Checked, ensure};
+use super::jobs;
 use super::model::{Ack, JOBS, State};
 use super::moved::keeping_jobs;
 use super::operations::{append_to, trim_before};
 use super::view::View;
 use super::world::World;
-use super::{Fault, jobs};
 
 /// The topic whose messages complete a segment.
 pub const FILLER: &str = "filler";
@@ -45,9 +45,7 @@ fn delete_topic(world: &mut World, topic: &'static str) -> Checked {
         jobs::close_cursors(world)?;
     }
     let may_fail = world.may_fail();
-    let may_be_unlogged = may_fail || world.has(Fault::FilledByOthers);
     for message in world.model.of_topic(topic) {
-        message.may_return_in_backup |= may_be_unlogged;
         // After a failed flush, a message may have been published without being in a file.
         if message.state() != State::Parked || may_fail {
             message.allow(State::Absent);
@@ -92,7 +90,7 @@ fn call_delete(world: &mut World, topic: &str) -> Checked {
 }
 
 /// Returns true if more queues may have been deleted than a store remembers.
-fn may_forget(world: &World) -> bool {
+pub fn may_forget(world: &World) -> bool {
     let model = &world.model;
     let deleted = model.queues.iter().filter(|(topic, _)| model.deleted_topics.contains(topic));
     deleted.count() > world.mem.limits().deleted_queues

@@ -1,6 +1,6 @@
 //! What operators do: directories, clients, backups, verification and repair.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spanlog::config::{DirectoryOptions, Role};
@@ -10,7 +10,7 @@ use spanlog::{Error, ErrorKind, Message, Options, Position, Store};
 
 use super::Guarantee::{self, Answers, Damage, Liveness, Looking, Offsets};
 use super::damage::repair_and_open;
-use super::deletion::copy_may_forget;
+use super::deletion::{copy_may_forget, may_forget};
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Kind, State};
 use super::overlap::Other;
@@ -19,6 +19,7 @@ use super::view::View;
 use super::world::{MAX_DIRS, World, describe, dir_path};
 use super::{Fault, overlap};
 use crate::fault_disk::{Conditions, FaultDisk};
+use crate::small_store::files;
 
 pub const BACKUP_ROOT: &str = "/backup";
 
@@ -33,10 +34,6 @@ pub struct Backup {
     next: Vec<u64>,
     /// False while the last update has not succeeded.
     is_complete: bool,
-    /// True if the last update has stopped early.
-    was_interrupted: bool,
-    /// The end of the log of the store when the last update ended.
-    pub source_end: u64,
 }
 
 pub fn change_directories(world: &mut World) -> Checked {
@@ -195,13 +192,30 @@ fn check_answers_without_owner(world: &World) -> Checked {
 impl Backup {
     fn new(world: &World) -> Self {
         let disk = Arc::new(MemDisk::with_limits(world.mem.limits()));
-        Self { disk, next: Vec::new(), is_complete: false, was_interrupted: false, source_end: 0 }
+        Self { disk, next: Vec::new(), is_complete: false }
     }
 
     fn open(&self, world: &World, read_only: bool) -> Result<Store, Error> {
+        Self::open_on(self.disk.clone(), world, read_only)
+    }
+
+    /// Returns the contents of the segments that are durably finished.
+    fn finished_files(&self) -> Result<Vec<(PathBuf, Vec<u8>)>, Error> {
+        let mut finished = Vec::new();
+        if self.disk.stat(&segments_dir())?.is_some() {
+            for (path, _) in files(self.disk.as_ref(), &segments_dir()) {
+                finished.extend(self.disk.read(&path)?.map(|bytes| (path, bytes)));
+            }
+        }
+        finished.sort();
+        finished.pop();
+        Ok(finished)
+    }
+
+    fn open_on(disk: Arc<dyn Disk>, world: &World, read_only: bool) -> Result<Store, Error> {
         let options = giving(&world.options, true).shared(false).deliver(false).max_maps(1024);
         let clock = Arc::clone(&world.clock);
-        Store::open_on(self.disk.clone(), clock, BACKUP_ROOT, options.read_only(read_only))
+        Store::open_on(disk, clock, BACKUP_ROOT, options.read_only(read_only))
     }
 }
 
@@ -245,6 +259,7 @@ pub fn back_up(world: &mut World) -> Checked {
     let original = read_files(world)?;
     let copied = read_backup(world)?;
     check_copy(world, &original, &copied)?;
+    check_bytes(world, &original, &copied)?;
     let disk = Arc::new(world.backup.as_ref().expect("a backup was made").disk.kill());
     let open = || Backup { disk, ..Backup::new(world) }.open(world, false);
     check_queue_ends(world, &original, &copied, open)?;
@@ -259,88 +274,60 @@ pub fn back_up(world: &mut World) -> Checked {
     Ok(())
 }
 
-/// Copies the store in a process that reads it. `other` runs in between.
+/// Copies the store in a process that reads it. `other` runs in between. Now and then, the power of
+/// the backup fails during a first attempt.
 fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
-    if world.model.has_reused_name() && world.backup.take().is_some() {
-        world.excuse("reused-name-stops-a-backup");
-    }
-    if world.backup.is_none() {
-        world.model.forgotten_topics.clear();
-        world.model.ended_reuses.clear();
-    }
     let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));
+    backup.is_complete = false;
+    let finished = backup.finished_files()?;
+    if world.rng.u32(..4) == 0 {
+        interrupt_update(world, &mut backup);
+    }
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
     let source_disk = world.new_disk();
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
-    let start = world.model.start;
-    let ended_reuses = world.model.ended_reuses.len();
     let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
-    let was_interrupted = backup.was_interrupted;
-    backup.was_interrupted = !matches!(copied, Ok(Ok(())));
-    backup.is_complete = false;
-    backup.source_end = world.model.end;
-    world.backup = Some(backup);
-    let has_met_reuse =
-        world.model.has_reused_name() || world.model.ended_reuses.len() > ended_reuses;
-    match copied? {
-        Err(error)
-            if matches!(error.kind(), ErrorKind::Offline | ErrorKind::Gone)
-                && world.model.start > start =>
-        {
-            world.note(format!("  {error}"));
-            return Err(Stop::KnownFault("backup-fails-beside-retention"));
-        }
-        Err(error)
-            if error.kind() == ErrorKind::Invalid
-                && was_interrupted
-                && world.model.is_copy
-                && !has_message_in_common(world, &target)? =>
-        {
-            world.note(format!("  {error}"));
-            return Err(Stop::KnownFault("interrupted-backup-seems-foreign"));
-        }
-        Err(error)
-            if error.kind() == ErrorKind::Invalid
-                && was_interrupted
-                && has_forgotten_message(world, &target)? =>
-        {
-            world.note(format!("  {error}"));
-            return Err(Stop::KnownFault("forgotten-topic-stops-an-interrupted-backup"));
-        }
-        Err(error)
-            if error.kind() == ErrorKind::Invalid && (has_met_reuse || remembers_reuse(world)?) =>
-        {
-            world.note(format!("  {error}"));
-            return Err(Stop::KnownFault("reused-name-stops-a-backup"));
-        }
-        outcome => outcome?,
-    }
+    let start = target.watermarks()?.start;
+    Guarantee::Backup.require("close the backup", target.close())?;
+    let disk = Arc::clone(&world.backup.insert(backup).disk);
+    copied??;
     ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
-    Guarantee::Backup.require("close the backup", target.close())
+    for (path, bytes) in finished {
+        let is_deleted = path < segments_dir().join(format!("{:020}", start.get()));
+        let is_right =
+            if is_deleted { may_forget(world) } else { disk.read(&path)? == Some(bytes) };
+        ensure!(Guarantee::Backup, is_right, "an update has changed {path:?}");
+    }
+    Ok(())
 }
 
-/// Returns true if the store still has the offsets of a reused name that it may forget.
-fn remembers_reuse(world: &World) -> Checked<bool> {
-    let view = read_files(world)?;
-    let mut queues = world.model.queues.iter().zip(&view.bounds);
-    Ok(queues.any(|((topic, _), bounds)| {
-        world.model.ended_reuses.contains(topic) && bounds.max.get() > 0
-    }))
+fn interrupt_update(world: &mut World, backup: &mut Backup) {
+    let disk = FaultDisk::new(backup.disk.clone());
+    let Ok(target) = Backup::open_on(Arc::new(disk.clone()), world, false) else { return };
+    disk.fail_from(world.rng.u64(1..150));
+    let source = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true));
+    let outcome = source.and_then(|source| copy(&source, &target));
+    world.note(format!("  the power of the backup fails: {}", describe(&outcome)));
+    backup.disk = Arc::new(backup.disk.crash(&mut || world.rng.bool()));
 }
 
-/// Returns true if a backup has a message of a topic that its source may have forgotten.
-fn has_forgotten_message(world: &World, backup: &Store) -> Checked<bool> {
-    Ok(backup.queues()?.iter().any(|queue| {
-        queue.bounds.min < queue.bounds.max
-            && world.model.forgotten_topics.contains(queue.topic.as_str())
-    }))
+fn segments_dir() -> PathBuf {
+    Path::new(BACKUP_ROOT).join("commitlog")
 }
 
-fn has_message_in_common(world: &World, backup: &Store) -> Checked<bool> {
-    let original = read_files(world)?;
-    let copied = View::of(backup, &world.model)?;
-    let mut pairs = original.messages.iter().zip(&copied.messages);
-    Ok(pairs.any(|pair| matches!(pair, (State::Stored(_), State::Stored(_)))))
+/// Checks that the backup ends where the store does, and has its messages byte for byte.
+fn check_bytes(world: &World, original: &View, copied: &View) -> Checked {
+    ensure!(Guarantee::Backup, original.end == copied.end, "the backup ends at {}", copied.end);
+    let store = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true))?;
+    let backup = world.backup.as_ref().expect("a backup was made").open(world, true)?;
+    for state in &original.messages {
+        let State::Stored(place) = state else { continue };
+        let position = Position::new(place.position);
+        let Ok(record) = store.get(position) else { continue };
+        let is_equal = backup.read_log(position, record.len()).is_ok_and(|copy| *copy == *record);
+        ensure!(Guarantee::Backup, is_equal, "the backup has other bytes at {position}");
+    }
+    Ok(())
 }
 
 fn read_files(world: &World) -> Checked<View> {
@@ -381,16 +368,13 @@ fn check_copy(world: &World, original: &View, copied: &View) -> Checked {
             (state, copy) => state == copy,
         };
         let is_right = is_same || message.is_abandoned;
-        if !is_right && pair.0 == State::Absent && message.may_return_in_backup {
-            return Err(Stop::KnownFault("deleted-topic-returns-in-a-backup"));
-        }
         // On a failing disk, the file for read-only stores may differ from the journal.
         if original.hidden.contains(&number)
             && !world.may_be_full()
             && !world.model.has_lost_records
         {
             let is_shown = matches!(pair.1, State::Stored(_)) && !copied.hidden.contains(&number);
-            let is_right = !is_shown || message.is_abandoned || message.may_return_in_backup;
+            let is_right = !is_shown || message.is_abandoned;
             ensure!(Guarantee::Backup, is_right, "the copy returns the expired message {number}");
         }
         let guarantee =

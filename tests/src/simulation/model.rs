@@ -117,8 +117,6 @@ pub struct Sent {
     pub has_met_loss: bool,
     /// True once a call may have deleted it with its topic.
     pub may_be_deleted: bool,
-    /// True if its topic was deleted while the journal may have been unable to record that.
-    pub may_return_in_backup: bool,
     /// True if the cursor has had it as a job after its segment was deleted.
     pub is_moved: bool,
     /// True if the cursor may have passed it in a bad sector. It is in no count or list then, but
@@ -246,10 +244,6 @@ pub struct Model {
     pub has_unsaved_jobs: bool,
     /// The topics that a call has tried to delete.
     pub deleted_topics: BTreeSet<&'static str>,
-    /// Those that the store may have forgotten since its backup was created.
-    pub forgotten_topics: BTreeSet<&'static str>,
-    /// An entry for each time that one of those was used again, and could be forgotten again.
-    pub ended_reuses: Vec<&'static str>,
 }
 
 impl Model {
@@ -296,7 +290,6 @@ impl Model {
             twin_fault: None,
             has_met_loss: false,
             may_be_deleted: false,
-            may_return_in_backup: false,
             is_moved: false,
             ack: Ack::No,
             attempts: 0,
@@ -380,19 +373,7 @@ impl Model {
 
     /// Allows the queues of a topic to begin at offset 0 again.
     pub fn forget(&mut self, topic: &'static str) {
-        let was_used = self.offsets_of(topic).any(|offsets| !offsets.is_empty());
         self.offsets_of(topic).for_each(BTreeMap::clear);
-        let is_first = self.forgotten_topics.insert(topic);
-        if was_used && !is_first {
-            self.ended_reuses.push(topic);
-        }
-    }
-
-    /// Returns true if one of [`Model::forgotten_topics`] has had a message since.
-    pub fn has_reused_name(&self) -> bool {
-        let mut queues = self.queues.iter().zip(&self.offsets);
-        queues
-            .any(|((name, _), offsets)| self.forgotten_topics.contains(name) && !offsets.is_empty())
     }
 
     /// Records a view that the checks have accepted. `skew_ms` is the error of the clock. Returns
@@ -458,12 +439,10 @@ impl Model {
         }
     }
 
-    /// Ends the doubts about failed calls. Requires: a store was just opened and read. `may_fail`
-    /// is true if calls of that opening may have failed too.
-    pub fn resolve(&mut self, may_fail: bool) {
+    /// Ends the doubts about failed calls. Requires: a store was just opened and read.
+    pub fn resolve(&mut self) {
         for message in &mut self.messages {
             message.allowed = vec![message.state()];
-            message.may_return_in_backup &= may_fail;
         }
     }
 

@@ -412,7 +412,7 @@ impl World {
         self.update_dirs()?;
         self.check_guarantees()?;
         self.victims.retain(|(fault, _)| self.faults.contains(fault));
-        self.model.resolve(self.may_fail() || self.has(Fault::FilledByOthers));
+        self.model.resolve();
         match self.check_handle(0) {
             Err(Stop::Failed(error)) => self.check_error_has_cause(&error),
             outcome => outcome,
@@ -422,9 +422,6 @@ impl World {
     fn rewind_model(&mut self, end: u64) -> Checked {
         // Its log may have a part that the store no longer has.
         self.snapshot.take_if(|snapshot| snapshot.end > end);
-        if self.backup.take_if(|backup| backup.source_end > end).is_some() {
-            self.excuse("backup-is-ahead-of-its-source");
-        }
         let before = self.model.messages.clone();
         self.model.rewind(end);
         // The others may be delivered twice anyway.

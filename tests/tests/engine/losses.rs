@@ -49,7 +49,7 @@ fn copy(source: &Store, target: &Store) -> spanlog::Result<()> {
 
 /// Creates or updates a backup, whose positions differ from those of the store.
 fn back_up(disk: &Arc<MemDisk>, store: &Store, root: &str) {
-    let backup = open_other(disk, root, bare_options().segment_size(10_000).deliver(false));
+    let backup = open_other(disk, root, bare_options().deliver(false));
     copy(store, &backup).and_then(|()| backup.close()).unwrap();
 }
 
@@ -314,19 +314,6 @@ fn a_partial_restore_names_the_rest_which_another_backup_completes() {
         store.close().unwrap();
         assert_eq!(verify(&disk).findings(), []);
     }
-}
-
-#[test]
-fn a_backup_may_start_within_a_lost_segment() {
-    let (disk, _) = create();
-    let source = open_other(&disk, "/backup", Options::new().background(false));
-    source.trim(Position::new(10_000)).and_then(|_| source.close()).unwrap();
-    let store = abandon(&disk, "/d2");
-    let restored = store.restore("/backup").unwrap();
-    assert!(restored.messages > 0 && !restored.missing.is_empty(), "{restored:?}");
-    assert_eq!(reported(&store), unreadable(&store));
-    store.close().unwrap();
-    verify(&disk);
 }
 
 #[test]

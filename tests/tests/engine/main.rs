@@ -4,6 +4,7 @@
 mod active_disk;
 mod adversarial;
 mod backfill;
+mod backups;
 mod bridges;
 mod capacity;
 mod clocks;

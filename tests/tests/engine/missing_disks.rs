@@ -312,9 +312,10 @@ fn the_state_is_written_again_after_its_data_disk_is_lost() {
 }
 
 #[test]
-fn a_store_that_may_be_a_backup_gets_its_snapshot_with_the_next_append() {
-    let (mem, store, next) = running();
-    drop(store);
+fn a_backup_gets_its_snapshot_with_the_next_append() {
+    let (_, source, next) = running();
+    let mem = Arc::new(MemDisk::new());
+    crate::known_faults::copy(&source, &open(&mem, options()).unwrap()).unwrap();
     let store = open(&mem, bare_options().deliver(false)).unwrap();
     let end = store.watermarks().unwrap().appended;
     store.trim(end).unwrap();

@@ -233,7 +233,7 @@ fn an_interrupted_backup_appends_no_changes_of_its_own() {
     StoreCopy::new(&source, &machine.open(options())).unwrap().step().unwrap();
     let target = machine.open(options());
     let end = target.watermarks().unwrap().appended;
-    target.set_state("vote", Some(b"1")).unwrap();
+    target.trim(end).unwrap();
     target.close().unwrap();
     assert_eq!(machine.open(options()).watermarks().unwrap().appended, end);
 }
@@ -405,4 +405,9 @@ fn a_manifest_that_a_frozen_disk_writes_late_does_not_undo_a_later_one() {
     scheduler.set_delay(None);
     let store = open(&without_root(&machine), options().adopt(true)).unwrap();
     assert_eq!(store.disks().unwrap()[2].role, Role::ReadWrite);
+}
+
+#[test]
+fn a_new_root_knows_the_ends_of_many_queues_that_a_command_has_trimmed() {
+    assert_eq!(crate::known_faults::disks::next_offset_in_a_new_root(|_| {}), 1);
 }

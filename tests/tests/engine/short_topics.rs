@@ -10,7 +10,6 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{ROOT, bare_options, files, fixed_clock, open};
 
 const LIMITS: Limits =
@@ -552,7 +551,6 @@ fn a_topic_that_expires_in_a_backup_first_does_not_count_as_forgotten() {
     put(&store, "reply");
     put(&store, "reply");
     copy(&store, &backup).unwrap();
-    backup.set_topic_limits("reply", Some(MINUTE), 0).unwrap();
     clock.advance(120_000);
     backup.run(Task::Clean).unwrap();
     assert_eq!(count_from(&backup, "reply", 1), 0);
@@ -581,9 +579,7 @@ fn a_trimmed_backup_can_be_updated_after_the_clock_was_set_back() {
     clock.advance(120_000);
     // This forgets the other topics.
     store.delete_topic("none", false).unwrap();
-    let outcome = copy(&store, &backup);
-    known_fault("trimmed-backup-sees-a-reused-name", outcome.is_ok());
-    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Invalid);
+    copy(&store, &backup).unwrap();
 }
 
 #[test]
@@ -881,9 +877,7 @@ fn a_backup_can_be_updated_after_its_source_has_forgotten_a_topic_of_an_interrup
     store.delete_topic("reply", false).unwrap();
     forget_deleted(&store);
     assert_eq!(store.bounds("reply", 0).unwrap(), None);
-    let outcome = copy(&store, &backup);
-    known_fault("forgotten-topic-stops-an-interrupted-backup", outcome.is_ok());
-    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Invalid);
+    copy(&store, &backup).unwrap();
 }
 
 fn delay(store: &Store) {
@@ -943,8 +937,8 @@ fn an_older_store_does_not_delete_the_topics_of_a_backup() {
         put(store, "later");
     });
     forget_deleted(&restored);
-    let is_refused = copy(&restored, &backup).is_err();
-    known_fault("older-store-updates-a-backup", is_refused || count_from(&backup, "later", 0) == 1);
+    assert_eq!(copy(&restored, &backup).unwrap_err().kind(), ErrorKind::Invalid);
+    assert_eq!(count_from(&backup, "later", 0), 1);
 }
 
 #[test]
@@ -959,9 +953,7 @@ fn a_backup_misses_no_delayed_message_of_an_older_store() {
     pass_log(&restored);
     pass_log(&restored);
     delay(&restored);
-    let is_refused = copy(&restored, &backup).is_err();
-    let count = backup.delayed(None, 2).unwrap().len();
-    known_fault("older-store-updates-a-backup", is_refused || count == 1);
+    assert_eq!(copy(&restored, &backup).unwrap_err().kind(), ErrorKind::Invalid);
 }
 
 #[test]
@@ -975,11 +967,12 @@ fn a_trimmed_backup_takes_a_name_again_although_it_has_a_cursor() {
     copy(&store, &backup).unwrap();
     assert_eq!(put(&store, "reply"), 0);
     backup.trim(backup.watermarks().unwrap().appended).unwrap();
-    known_fault("reused-name-stops-a-backup", copy(&store, &backup).is_ok());
+    copy(&store, &backup).unwrap();
+    assert_eq!(count_from(&backup, "reply", 0), 1);
 }
 
 #[test]
-fn a_backup_takes_a_name_again_once_its_old_records_are_gone() {
+fn a_backup_takes_a_name_again() {
     let store = with_deleted_topic(&new_disk());
     let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
     copy(&store, &backup).unwrap();
@@ -987,10 +980,6 @@ fn a_backup_takes_a_name_again_once_its_old_records_are_gone() {
     fill_segment(&store);
     copy(&store, &backup).unwrap();
     assert_eq!(put(&store, "reply"), 0);
-    let outcome = copy(&store, &backup);
-    known_fault("reused-name-stops-a-backup", outcome.is_ok());
-    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Invalid);
-    backup.trim(backup.watermarks().unwrap().appended).unwrap();
     copy(&store, &backup).unwrap();
     assert_eq!(count_from(&backup, "reply", 0), 1);
 }

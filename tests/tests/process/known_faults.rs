@@ -3,50 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self};
-use std::path::Path;
-use std::time::Duration;
 
 use rusty_fork::rusty_fork_test;
 use spanlog::internal::OffsetTable;
 use spanlog::read::Bounds;
-use spanlog::repair::StoreCopy;
-use spanlog::{Message, Options, Position, QueueOffset, ReadLimits, Result, Store};
+use spanlog::{Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::small_store::{TOPIC, append, bare_options};
-
-fn copy(source: &Path, target: &Path) -> Result<()> {
-    let source = Store::open(source, bare_options().read_only(true))?;
-    let target = Store::open(target, bare_options().deliver(false))?;
-    let mut copy = StoreCopy::new(&source, &target)?;
-    while copy.step()?.is_some() {}
-    target.close()
-}
-
-#[test]
-fn a_copy_keeps_the_retention_of_its_target() {
-    let top = tempfile::tempdir().unwrap();
-    let [source, target] = ["source", "target"].map(|name| top.path().join(name));
-    let month = Duration::from_secs(30 * 24 * 3600);
-    append(&Store::open(&source, bare_options()).unwrap(), 0..3);
-    Store::open(&target, bare_options().retention(month)).unwrap().close().unwrap();
-    copy(&source, &target).unwrap();
-    let retention = Store::open(&target, Options::new()).unwrap().options().retention;
-    known_fault("copy-replaces-the-retention", retention == month);
-}
-
-#[test]
-fn a_copy_does_not_roll_back_an_ancestor() {
-    let top = tempfile::tempdir().unwrap();
-    let [root, backup, second] = ["root", "backup", "second"].map(|name| top.path().join(name));
-    append(&Store::open(&root, bare_options()).unwrap(), 0..3);
-    copy(&root, &backup).unwrap();
-    copy(&backup, &second).unwrap();
-    Store::open(&root, bare_options()).unwrap().set_state("key", Some(b"value")).unwrap();
-    // A refusal would be right.
-    drop(copy(&second, &root));
-    let value = Store::open(&root, bare_options()).unwrap().state("key").unwrap();
-    known_fault("copy-rolls-back-an-ancestor", value.is_some());
-}
+use spanlog_tests::small_store::{TOPIC, bare_options};
 
 /// Returns the bytes that the process has allocated. `memory_limit.rs` makes it use a single heap.
 fn heap_bytes() -> usize {

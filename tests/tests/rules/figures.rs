@@ -17,6 +17,7 @@ const BASELINE: &str = "when the figure was first recorded";
 
 const LOCKS_OF_THE_ENGINE: Record = &[
     (61, BASELINE),
+    (1, "the first change of a backup is saved before any thread makes it"),
     (1, "each disk counts its errors and flushes"),
     (1, "appends and flushes share the ceilings"),
     (1, "appends write manifests too, and cannot wait for a change of the directories"),
@@ -26,13 +27,17 @@ const LOCKS_OF_THE_ENGINE: Record = &[
 const KINDS_OF_FILES: Record = &[
     (24, BASELINE),
     (1, "read-only stores learn of expired messages without the journal"),
+    (2, "a backup knows its source, and a store the time of its last backup"),
     (2, "after a crash, the log continues without the disk of its end"),
     (1, "damage that was found is still reported after a restart"),
 ];
 const OPTIONS: Record =
     &[(74, BASELINE), (2, "reading without a copy is a choice, because it risks SIGBUS")];
-const C_FUNCTIONS: Record =
-    &[(129, BASELINE), (3, "topics have limits, a report, and errors of their own")];
+const C_FUNCTIONS: Record = &[
+    (129, BASELINE),
+    (1, "every language can make a backup"),
+    (3, "topics have limits, a report, and errors of their own"),
+];
 
 /// A type with more methods does several jobs.
 const MAX_METHODS: usize = 70;

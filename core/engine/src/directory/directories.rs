@@ -68,7 +68,7 @@ pub struct Directories {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) machine: Arc<Machine>,
     budget: Arc<Budget>,
-    pub(super) root: PathBuf,
+    pub(crate) root: PathBuf,
     /// Whether the store was opened read-only.
     pub(super) is_read_only: bool,
     pub(super) allocator: Allocator,
@@ -601,6 +601,7 @@ fn new_registry(options: &Options) -> Registry {
         queue_bridges: Vec::new(),
         bridged: Vec::new(),
         torn: Vec::new(),
+        expired: Vec::new(),
         unsealed: Vec::new(),
         min_id: 0,
     }

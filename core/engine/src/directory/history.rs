@@ -144,6 +144,12 @@ impl History {
         entry.set_by != SetBy::Opening && generation != entry.generation
     }
 
+    /// Returns true if an opening or an operator has ever given a value for an option.
+    #[must_use]
+    pub fn was_set(&self, key: &str) -> bool {
+        self.entries.contains_key(key)
+    }
+
     /// Returns true if an operator has set the saved value of an option.
     #[must_use]
     pub fn is_configured(&self, key: &str) -> bool {

@@ -83,6 +83,7 @@ impl Manifest {
         }
         // A new root notices that these ranges are missing, but not that offsets are.
         registry.lost.clear();
+        registry.expired.clear();
         registry.doubtful.clear();
         manifest.registry = registry.encode();
         if manifest.len_bytes() > MAX_BYTES {

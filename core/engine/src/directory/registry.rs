@@ -46,6 +46,9 @@ pub struct Registry {
     /// Ranges of the log that were lost with their directories. Their positions and queue offsets
     /// are never reused.
     pub(crate) lost: Vec<Range<u64>>,
+    /// Those among them that retention had deleted before this backup could copy them. No report
+    /// calls them lost.
+    pub(crate) expired: Vec<Range<u64>>,
     /// Ranges that were either in an abandoned directory or in another one that was missing too.
     pub(crate) doubtful: Vec<Range<u64>>,
     /// Ranges with records that recovery could not index. The queues have placeholders for them.
@@ -136,12 +139,12 @@ impl Registry {
 
     /// Returns the lost ranges, in order.
     pub(crate) fn lost_positions(&self) -> Vec<Range<Position>> {
-        let mut lost = Vec::new();
-        for range in &self.lost {
-            lost.push(Position::new(range.start)..Position::new(range.end));
-        }
-        lost.sort_by_key(|range| range.start);
-        lost
+        sorted_positions(&self.lost)
+    }
+
+    /// Returns the expired ranges, in order.
+    pub(crate) fn expired_positions(&self) -> Vec<Range<Position>> {
+        sorted_positions(&self.expired)
     }
 
     /// Returns the label that identifies directory `id` of this store.
@@ -187,6 +190,7 @@ impl Registry {
         }
         let lists = [
             ("lost", &self.lost),
+            ("expired", &self.expired),
             ("doubtful", &self.doubtful),
             ("bridged", &self.bridged),
             ("unsealed", &self.unsealed),
@@ -251,6 +255,7 @@ impl Registry {
             lost: vec![],
             doubtful: vec![],
             bridged: vec![],
+            expired: Vec::new(),
             unsealed: vec![],
             torn: vec![],
         };
@@ -269,6 +274,7 @@ impl Registry {
                 }
                 ("queue_bridge", text) => registry.queue_bridges.push(text.to_owned()),
                 ("lost", range) => registry.lost.push(lost_range(range)?),
+                ("expired", range) => registry.expired.push(lost_range(range)?),
                 ("doubtful", range) => registry.doubtful.push(lost_range(range)?),
                 ("bridged", range) => registry.bridged.push(lost_range(range)?),
                 ("unsealed", range) => registry.unsealed.push(lost_range(range)?),
@@ -285,6 +291,15 @@ impl Registry {
 #[must_use]
 pub(crate) fn is_queue_file_len(len: u64) -> bool {
     len == NO_QUEUE_FILES || (len.is_multiple_of(20) && len <= *LENGTHS.end())
+}
+
+fn sorted_positions(ranges: &[Range<u64>]) -> Vec<Range<Position>> {
+    let mut positions = Vec::new();
+    for range in ranges {
+        positions.push(Position::new(range.start)..Position::new(range.end));
+    }
+    positions.sort_by_key(|range| range.start);
+    positions
 }
 
 fn directory_and_number<'a>(
@@ -428,6 +443,7 @@ mod tests {
             queue_bridges: Vec::new(),
             bridged: Vec::new(),
             torn: Vec::new(),
+            expired: Vec::new(),
             unsealed: Vec::new(),
             doubtful,
         }

@@ -32,6 +32,7 @@ fn registry(paths: &[&str]) -> Registry {
         queue_bridges: Vec::new(),
         bridged: Vec::new(),
         torn: Vec::new(),
+        expired: Vec::new(),
         unsealed: Vec::new(),
         min_id: 0,
     }

@@ -334,6 +334,14 @@ pub trait Disk: Send + Sync + Debug {
     /// Removes a file or an empty directory. Open handles and maps of the file stay usable.
     fn remove(&self, path: &Path) -> Result<()>;
 
+    /// Returns the disk for a copy of this store at `root`, unless this one serves all stores.
+    ///
+    /// # Errors
+    /// `Invalid` if the copy would be written with the rights of another user.
+    fn for_copy(&self, _root: &Path) -> Result<Option<Arc<dyn Disk>>> {
+        Ok(None)
+    }
+
     /// Returns the pool for the calls of one store or record queue.
     #[doc(hidden)]
     fn new_pool(&self) -> Arc<dyn Pool> {

@@ -51,7 +51,7 @@ impl Unlogged {
     }
 
     /// Returns true if the store has appended a record of its own since it was opened. Otherwise it
-    /// may be a backup, which could not be updated after one.
+    /// may belong to a slave of RocketMQ, which could not follow its master after one.
     #[must_use]
     pub fn has_own_records(&self) -> bool {
         self.has_own_records.load(Ordering::Relaxed)

@@ -53,8 +53,8 @@ pub fn is_checkpoint_part(view: &MessageView<'_>) -> bool {
     !view.has_index_entry() && view.topic() == JOURNAL_TOPIC
 }
 
-/// Returns true if this process or an earlier one has appended a record that is not a copy.
-/// Has the next manifests say so.
+/// Returns true if this process or an earlier one has appended a record that is not a copy, or has
+/// changed a backup. Has the next manifests say so.
 #[must_use]
 pub fn is_original(engine: &Engine) -> bool {
     let has_appended = engine.unlogged.has_own_records();

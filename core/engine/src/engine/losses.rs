@@ -114,7 +114,10 @@ impl<'a> LossList<'a> {
         for range in others {
             ranges.extend(remainder(engine, range)?);
         }
-        ranges.extend(describe(engine, &without(gaps, &described))?);
+        let new = without(gaps, &described);
+        let lost = without(&new, &engine.directories.registry().expired_positions());
+        ranges.extend(describe(engine, &without(&new, &lost))?);
+        ranges.extend(describe(engine, &lost)?);
         if whole < ranges.len() {
             let mut claimed = OffsetSet::default();
             ranges.iter_mut().for_each(|range| claimed.claim(range));

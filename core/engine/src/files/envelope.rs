@@ -59,6 +59,10 @@ pub enum Kind {
     LoggedCheckpoint = 11,
     /// The damaged ranges of the log.
     Damage = 12,
+    /// The store from which this one was copied.
+    Ancestry = 14,
+    /// The time of the last backup.
+    LastBackup = 15,
 }
 
 /// Returns the envelope of a value.

@@ -22,7 +22,7 @@ use crate::disk::PRIVATE_DIR;
 pub(crate) const AGENT_LOCK: &str = "agent-lock";
 
 /// RocketMQ's checkpoint, in the root.
-pub(crate) const CHECKPOINT: &str = "checkpoint";
+pub const CHECKPOINT: &str = "checkpoint";
 
 /// The registry, under `.spanlog/`.
 pub(crate) const REGISTRY: &str = "store";
@@ -75,6 +75,12 @@ pub(crate) const FLOORS_COPY: &str = "floors-copy";
 pub(crate) const CEILINGS: &str = "ceilings";
 /// The queue offsets at which the log has continued after missing records, under `.spanlog/`.
 pub(crate) const BRIDGES: &str = "bridges";
+/// The store from which this one was copied, under `.spanlog/`.
+pub(crate) const SOURCE: &str = "source";
+
+/// The time of the last backup, under `.spanlog/`.
+pub const LAST_BACKUP: &str = "backed-up";
+
 /// The catalogue of the key index, under `.spanlog/`.
 pub(crate) const CATALOGUE: &str = "keys";
 

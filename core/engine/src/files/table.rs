@@ -1,11 +1,12 @@
-//! The table of all files. Verification, repair, copying, `destroy` and `spanlog dump` use it.
+//! The table of all files. Verification, repair, `destroy` and `spanlog dump` use it.
 
 use std::path::{Path, PathBuf};
 
 use super::{
     ABORT, ACKNOWLEDGED, AGENT_LOCK, BRIDGES, CATALOGUE, CEILINGS, CHECKPOINT, DAMAGE, DELETIONS,
-    DESTROYING, EXPIRATIONS, FLOORS, FLOORS_COPY, JOURNAL, KEYS, LOCK, LOSSES, OFFSET_TABLE,
-    PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED, SOCKET, WATERMARKS,
+    DESTROYING, EXPIRATIONS, FLOORS, FLOORS_COPY, JOURNAL, KEYS, LAST_BACKUP, LOCK, LOSSES,
+    OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED,
+    SOCKET, SOURCE, WATERMARKS,
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible, list_if_exists};
 use crate::error::Result;
@@ -56,6 +57,10 @@ pub enum FileKind {
     Deletions,
     /// The queue offsets below which messages have expired by the retention of their topics.
     Expirations,
+    /// The store from which this one was copied, and whether it is still a backup.
+    Source,
+    /// The time of the last backup.
+    LastBackup,
     /// The role of a replicated store.
     Replication,
     /// The position up to which a replicated log is acknowledged.
@@ -161,6 +166,8 @@ impl StoreFile {
         private(FileKind::Damage, &[DAMAGE], IfBad::Rebuilt),
         private(FileKind::Parked, &[PARKED], IfBad::Rebuilt),
         private(FileKind::Expirations, &[EXPIRATIONS], IfBad::Rebuilt),
+        private(FileKind::Source, &[SOURCE], IfBad::Rebuilt),
+        private(FileKind::LastBackup, &[LAST_BACKUP], IfBad::Rebuilt),
         private(FileKind::Reserve, &RESERVE, IfBad::Rebuilt),
         private(FileKind::Label, &["label", "manifest"], IfBad::Refused("remove the file")),
         private(FileKind::Lock, &[AGENT_LOCK], IfBad::Refused("remove the file")),

@@ -36,6 +36,12 @@ pub enum Purpose {
 }
 
 impl Purpose {
+    /// Returns true if the write adds bytes that no other log has.
+    #[inline]
+    pub(super) fn is_original(self) -> bool {
+        !matches!(self, Self::Copy | Self::DrainingCopy | Self::Maintenance)
+    }
+
     /// Returns true if the bytes come from outside of the store.
     fn brings_new_data(self) -> bool {
         matches!(self, Self::Message | Self::Copy | Self::DrainingCopy)

@@ -40,6 +40,10 @@ impl<'a> Appender<'a> {
     /// Those of a [`LogState`](crate::log::LogState) that refuses `purpose`.
     #[inline]
     pub(crate) fn new(log: &'a Log, purpose: Purpose) -> Result<Self> {
+        if log.lineage.is_copy() && purpose.is_original() {
+            log.allowance(SpacePressure::None, purpose)?;
+            log.lineage.leave_source(log.appended())?;
+        }
         let tail = log.tail.lock();
         // The caller has asked about space. Only changes of the state wait for this lock.
         log.allowance(SpacePressure::None, purpose)?;
@@ -383,7 +387,7 @@ impl Log {
         let is_oversized =
             || self.snapshot().last().is_some_and(|last| last.allocated_bytes() > most);
         // An append may hang with the lock, so that is only taken if necessary.
-        if !is_oversized() {
+        if self.lineage.is_copy() || !is_oversized() {
             return Ok(false);
         }
         let mut appender = Appender::new(self, Purpose::FreesOldest)?;

@@ -16,7 +16,7 @@ use crate::log::ceilings::Ceilings;
 use crate::log::left_behind::LeftBehind;
 use crate::log::stall::Stall;
 use crate::log::tail::Tail;
-use crate::log::{Acks, DamageList, LogState, Status, WatermarksFile, WritePath};
+use crate::log::{Acks, DamageList, Lineage, LogState, Status, WatermarksFile, WritePath};
 
 /// The commit log of one store. Any thread may use it; appends are serialized.
 ///
@@ -34,6 +34,7 @@ pub struct Log {
     pub(super) flushed: Arc<Watermark>,
     pub(super) left_behind: LeftBehind,
     pub(crate) acks: Acks,
+    pub(crate) lineage: Lineage,
     pub(crate) saved: WatermarksFile,
     pub(crate) ceilings: Ceilings,
     /// The directory and the base of each old file of a failover that the opening has passed over.
@@ -114,6 +115,7 @@ impl Log {
         let flushed = Arc::new(Watermark::new(recovered.flushed.min(end)));
         Self {
             gauge: WriteGauge::new(directories.root_disk().limits().extra_write_bytes),
+            lineage: Lineage::new(&directories, &directories.root),
             ceilings: Ceilings::new(&directories),
             directories,
             status: Arc::new(recovered.status),

@@ -7,7 +7,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::log::failover::{Extent, MoveReason, fail_over};
 use crate::log::flush::{Flusher, flush_failed_files};
-use crate::log::{Appender, Log, LogState, Purpose, Stuck, failed_files};
+use crate::log::{Appender, Log, LogState, Purpose, Stuck, failed_files, is_following};
 use crate::record::PADDING_BYTES;
 
 impl Log {
@@ -74,7 +74,7 @@ impl Log {
     pub(crate) fn leave_directory(&self, id: u64) -> Result<()> {
         // The lock keeps the fence as it is.
         let mut appender = Appender::new(self, Purpose::Maintenance)?;
-        while !self.status.is(LogState::Following) {
+        while !is_following(self) {
             self.admit(Purpose::Message)?;
             let outcome = match appender.open_segment() {
                 Ok(open) if open.directory() == id => appender.end_segment().map(drop),
@@ -127,7 +127,7 @@ pub(crate) fn leave_slow_disk(log: &Log) {
         return;
     }
     // A follower must not end a segment early, so it moves it.
-    if log.status.is(LogState::Following) {
+    if is_following(log) {
         let mut flusher = log.flusher();
         let is_last = log.snapshot().last().is_some_and(|current| Arc::ptr_eq(current, &last));
         if is_last && log.flushed() < last.end() && log.admit(Purpose::Copy).is_ok() {

@@ -3,6 +3,7 @@
 
 pub mod cleaner;
 pub mod loss;
+pub mod mirror;
 pub mod mover;
 pub mod repair;
 pub mod truncate;

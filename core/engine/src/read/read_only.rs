@@ -525,6 +525,8 @@ impl ReadOnlyView {
             }
             engine.queues.publish(Position::ZERO);
             engine.indexer.publish(end, last);
+        } else {
+            engine.log.advance_to(engine.log.appended(), flushed);
         }
         Ok(())
     }

@@ -371,6 +371,7 @@ impl Survey {
             saved,
         };
         let log = self.log(clock, recovered);
+        log.lineage.load(report.end)?;
         self.reserve_offsets(&report, is_restored, checks_files, floors.as_mut())?;
         self.hide_unacknowledged(&log)?;
         let indexer = Indexer::new(log.acknowledged_end(), last, &self.disk.limits());

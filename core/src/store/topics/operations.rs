@@ -18,7 +18,7 @@ impl LocalStore {
         retention: Option<Duration>,
         quota: u64,
     ) -> Result<()> {
-        self.engine.check_writable()?;
+        self.engine.begin_change()?;
         check_topic(topic)?;
         if is_system_topic(topic) {
             let text = format!("cannot limit the system topic {topic}");

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use spanlog::config::{Placement, Role};
 use spanlog::embedding::{Next, Task};
-use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
-use spanlog::repair::{FindingKind, StoreCopy, Verification};
+use spanlog::repair::{FindingKind, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::known_faults::known_fault;
@@ -74,7 +73,7 @@ fn a_complete_restore_misses_nothing() {
     let store = abandon(&disk, Path::new("/d0"));
     let restored = store.restore("/backup").unwrap();
     assert_eq!(survivors(&store).numbers, before);
-    known_fault("restore-misses-unused-offsets", restored.missing.is_empty());
+    assert_eq!(restored.missing, []);
 }
 
 #[test]
@@ -125,83 +124,6 @@ fn the_lag_counts_only_messages_that_exist() {
     let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
     let count = survivors(&store).numbers.len() as u64;
     known_fault("counts-include-unused-offsets", cursor.lag().unwrap().messages == count);
-}
-
-#[test]
-fn a_backup_can_be_updated_after_a_power_failure_of_its_source() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    let backup = open_backup(&Arc::new(MemDisk::new()), "/backup");
-    append(&store, 0..6);
-    copy(&open(&disk, options().read_only(true)).unwrap(), &backup).unwrap();
-    let store = open(&Arc::new(disk.crash(&mut || false)), options()).unwrap();
-    append(&store, 6..12);
-    known_fault("backup-is-ahead-of-its-source", copy(&store, &backup).is_ok());
-}
-
-#[test]
-fn a_backup_succeeds_beside_retention() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..100);
-    store.close().unwrap();
-    let source = open(&disk, options().read_only(true)).unwrap();
-    let backup = open_backup(&Arc::new(MemDisk::new()), "/backup");
-    let mut copy = StoreCopy::new(&source, &backup).unwrap();
-    trim_all(&open(&disk, options()).unwrap());
-    known_fault("backup-fails-beside-retention", copy.step().is_ok());
-}
-
-/// Nothing tells the program that it has opened a backup, so it delivers what is due.
-#[test]
-fn a_backup_can_be_updated_after_a_program_has_opened_it() {
-    let store = open(&Arc::new(MemDisk::new()), options()).unwrap();
-    store.append(&Message::new(TOPIC, 0, b"later").delay(DAY)).unwrap();
-    let disk = Arc::new(MemDisk::new());
-    let backup = open_backup(&disk, ROOT);
-    copy(&store, &backup).unwrap();
-    backup.close().unwrap();
-    let opened = open_at(&disk, bare_options(), NOW_MS + 2 * DAY_MS).unwrap();
-    while opened.run(Task::Deliver).unwrap() == Next::Again {}
-    opened.close().unwrap();
-    known_fault("opened-backup-stops-updates", copy(&store, &open_backup(&disk, ROOT)).is_ok());
-}
-
-/// The direction that once restored the store must not stay open after the store has changed.
-#[test]
-fn a_copy_does_not_roll_back_a_restored_store() {
-    let first = open(&Arc::new(MemDisk::new()), options()).unwrap();
-    let backup = open_backup(&Arc::new(MemDisk::new()), "/backup");
-    append(&first, 0..6);
-    first.set_state("balance", Some(b"old")).unwrap();
-    copy(&first, &backup).unwrap();
-    let store = open(&Arc::new(MemDisk::new()), options()).unwrap();
-    copy(&backup, &store).unwrap();
-    store.set_state("balance", Some(b"new")).unwrap();
-    // A refusal would be right.
-    drop(copy(&backup, &store));
-    let value = store.state("balance").unwrap().unwrap();
-    known_fault("copy-rolls-back-a-restored-store", value == b"new");
-}
-
-/// The store has no journal yet, and no room to create one for the deletion.
-#[test]
-fn a_topic_that_was_deleted_on_a_full_disk_is_deleted_in_the_backup() {
-    let count = |store: &Store| {
-        store.read("customer", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().len()
-    };
-    let disk = Arc::new(MemDisk::new());
-    disk.set_capacity(Path::new(ROOT), 1 << 20);
-    let store = open(&disk, options().key_index(false)).unwrap();
-    store.append(&Message::new("customer", 0, b"private")).unwrap();
-    store.delete_topic("customer", false).unwrap();
-    disk.set_capacity(Path::new(ROOT), 1 << 30);
-    store.close().unwrap();
-    let source = open(&disk, bare_options().read_only(true)).unwrap();
-    assert_eq!(count(&source), 0);
-    let backup = open_backup(&Arc::new(MemDisk::new()), "/backup");
-    copy(&source, &backup).unwrap();
-    known_fault("deleted-topic-returns-in-a-backup", count(&backup) == 0);
 }
 
 /// Returns options with which the directories take turns.
@@ -318,30 +240,6 @@ fn a_flipped_position_in_a_queue_does_not_move_the_end_of_the_log() {
     forget_end(&disk);
     let end = abandon(&disk, &last).watermarks().unwrap().appended;
     known_fault("corrupt-index-moves-the-end", end.get() < 1 << 28);
-}
-
-/// Returns true if an interrupted backup continues after `delete` has removed what it has copied.
-fn interrupted_backup_continues(delete: fn(&Store)) -> bool {
-    let first = open(&Arc::new(MemDisk::new()), options()).unwrap();
-    let store = open(&Arc::new(MemDisk::new()), options()).unwrap();
-    copy(&first, &store).unwrap();
-    append(&store, 0..60);
-    let disk = Arc::new(MemDisk::with_limits(Limits { step_bytes: 4096, ..Limits::DEFAULT }));
-    let backup = open_backup(&disk, "/backup");
-    let mut interrupted = StoreCopy::new(&store, &backup).unwrap();
-    assert!(interrupted.step().unwrap().is_some_and(|progress| progress.done < progress.total));
-    backup.close().unwrap();
-    append(&store, 60..120);
-    delete(&store);
-    let backup = open_backup(&disk, "/backup");
-    copy(&store, &backup).is_ok()
-}
-
-#[test]
-fn an_interrupted_backup_of_a_restored_store_continues() {
-    known_fault("interrupted-backup-seems-foreign", interrupted_backup_continues(trim_all));
-    let continues = interrupted_backup_continues(|store| store.delete_topic(TOPIC, true).unwrap());
-    known_fault("interrupted-backup-seems-foreign", continues);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::bridges::{bridged, finish_jobs, without};
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
-use spanlog::{CursorOptions, ErrorKind, Message};
+use spanlog::{CursorOptions, ErrorKind, Message, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
@@ -222,20 +222,27 @@ fn the_records_of_a_returned_disk_are_readable_beside_a_bad_sector() {
     known_fault("bad-sector-keeps-a-prefix-offline", survivors(&store).numbers.contains(&0));
 }
 
-#[test]
-fn a_new_root_knows_the_ends_of_many_queues_that_a_command_has_trimmed() {
+/// Has a command trim a store with many queues, whose root is then lost.
+pub fn next_offset_in_a_new_root(before_closing: fn(&Store)) -> u64 {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
     for queue in 0..400 {
         store.append(&Message::new("rare", queue, b"")).unwrap();
     }
     append(&store, 0..60);
+    before_closing(&store);
     store.close().unwrap();
     trim_all(&open(&disk, options().deliver(false)).unwrap());
     disk.lose(Path::new(ROOT));
     let store = open(&disk, options().adopt(true)).unwrap();
     let receipt = store.append(&Message::new("rare", 0, b"")).unwrap();
-    known_fault("lost-root-forgets-offsets", receipt.queue_offset.get() == 1);
+    receipt.queue_offset.get()
+}
+
+#[test]
+fn a_new_root_knows_the_ends_of_many_queues_after_a_broker() {
+    let offset = next_offset_in_a_new_root(|store| store.hand_over().unwrap());
+    known_fault("lost-root-forgets-offsets", offset == 1);
 }
 
 #[test]

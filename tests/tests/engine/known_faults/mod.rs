@@ -2,7 +2,7 @@
 //! correct behavior, and moves to the tests of its subject when its fault is fixed.
 
 mod damage;
-mod disks;
+pub mod disks;
 mod size;
 
 use std::path::Path;
@@ -16,7 +16,7 @@ use spanlog_tests::small_store::{NOW_MS, TOPIC, bare_options, open};
 
 use crate::active_disk::active_directory;
 
-fn open_backup(disk: &Arc<MemDisk>, root: &str) -> Store {
+pub fn open_backup(disk: &Arc<MemDisk>, root: &str) -> Store {
     let options = bare_options().deliver(false);
     Store::open_on(disk.clone(), Arc::new(Clock::manual(NOW_MS)), root, options).unwrap()
 }

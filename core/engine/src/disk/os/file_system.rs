@@ -382,6 +382,18 @@ impl Disk for OsDisk {
         })
     }
 
+    fn for_copy(&self, root: &Path) -> Result<Option<Arc<dyn Disk>>> {
+        if self.rights.delegated_user().is_some() && self.stat(root)?.is_none() {
+            self.make_dir(root)?;
+        }
+        let disk = Self::for_store(root)?;
+        if disk.user() != self.user() {
+            let text = format!("the directory does not belong to user {}", self.user());
+            return Err(Error::new(ErrorKind::Invalid, text).at(root));
+        }
+        Ok(Some(Arc::new(disk)))
+    }
+
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
         let mode = self.rights.mode();
         self.access("replace file", path, |path| replace(path, bytes, mode))

@@ -19,7 +19,7 @@ use crate::files::{
     ACKNOWLEDGED, BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir,
 };
 use crate::index::consume_queue::{file_bytes_before, release};
-use crate::log::{LogState, Purpose, end_incomplete_segment, is_replicated, leave_slow_disk};
+use crate::log::{Purpose, end_incomplete_segment, is_following, is_replicated, leave_slow_disk};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
 const REFUSED_PROBE_MS: u64 = 1000;
@@ -198,7 +198,7 @@ pub fn charged_bytes(engine: &Engine) -> u64 {
         let saved = SavedFiles::of(&engine.directories);
         return bytes.saturating_add(saved.bytes_in(log.start()..engine.segments_end()));
     }
-    if !log.status.is(LogState::Following) {
+    if !is_following(log) {
         return bytes;
     }
     // Only the leader can end a segment. If a follower refused the rest of its last one, it could

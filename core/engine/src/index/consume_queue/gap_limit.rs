@@ -9,13 +9,13 @@ use crate::index::consume_queue::entry::INDEX_ENTRY_BYTES;
 pub(super) const MAX_OFFSET: u64 = Position::MAX_STORED.get() / INDEX_ENTRY_BYTES;
 
 /// The widest gap between two messages of a queue that is filled.
-const MAX_GAP: u64 = 1 << 20;
+pub(crate) const MAX_GAP: u64 = 1 << 20;
 
 /// The widest gap that is filled if a checksum covers the record's header.
 const MAX_CHECKED_GAP: u64 = 1 << 24;
 
 /// The widest gap that is filled if saved offsets confirm it.
-pub(super) const MAX_EXPECTED_GAP: u64 = 1 << 27;
+pub(crate) const MAX_EXPECTED_GAP: u64 = 1 << 27;
 
 /// Minimum length of a message in bytes. A RocketMQ batch is one record with several messages of at
 /// least this length.

@@ -26,6 +26,7 @@ pub use expired::{expire_below, first_undeleted, has_expired, outdated_expiratio
 pub use files::EntryFiles;
 pub(crate) use files::{EntryFile, Opener, QueueStorage};
 pub use gap_limit::GapLimit;
+pub(crate) use gap_limit::{MAX_EXPECTED_GAP, MAX_GAP};
 pub use queue::backfill::backfilled_from;
 pub(crate) use queue::backfill::{Backfill, backfill_end};
 pub use queue::placeholders::{end_of_placeholders, end_of_unused};

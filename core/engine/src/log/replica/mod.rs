@@ -2,12 +2,14 @@
 
 mod acknowledged_file;
 mod acks;
+mod lineage;
 mod raw;
 mod rounds;
 mod suspects;
 
 pub use acknowledged_file::read_acknowledged;
 pub use acks::{Acks, Term};
+pub use lineage::{Ancestry, Descent, Lineage};
 pub use raw::{RawLog, not_the_end};
 pub use suspects::{Suspect, Suspects};
 
@@ -15,5 +17,11 @@ use crate::log::{Log, LogState};
 
 /// Returns true if other nodes have the same log, or have had it.
 pub(crate) fn is_replicated(log: &Log) -> bool {
-    log.acks.are_required() || log.status.is(LogState::Following)
+    log.acks.are_required() || is_following(log)
+}
+
+/// Returns true if another log decides where the segments end: that of a leader, or of the source
+/// of a backup.
+pub(crate) fn is_following(log: &Log) -> bool {
+    log.status.is(LogState::Following) || log.lineage.is_copy()
 }

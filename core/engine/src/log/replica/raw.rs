@@ -7,6 +7,8 @@ use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::commit_log::lock_between_appends;
+use crate::log::examine::Examiner;
+use crate::log::sectors::Sectors;
 use crate::log::tail::Tail;
 use crate::log::{Appender, Log, LogReader, LogState, Purpose, Suspects, truncate_log};
 use crate::record::{MessageView, PADDING_BYTES};
@@ -120,6 +122,23 @@ impl<'a> RawLog<'a> {
             }
             from = chunk.end;
         }
+    }
+
+    /// Calls `visit` for the valid records that begin in `positions`, as far as they are in one
+    /// segment. Returns the position after them, and whether there was damage in between. Unlike
+    /// [`examine`](crate::log::examine), it reads only once, and lists nothing.
+    pub fn read_valid(
+        &self,
+        positions: &Range<Position>,
+        visit: &mut dyn FnMut(&MessageView<'_>),
+    ) -> Result<(Position, bool)> {
+        let reader = self.log.reader();
+        let (segment, part) = reader.file_at(positions.start)?;
+        assert!(positions.start < reader.end(), "only visible records are read");
+        let sectors = Sectors::new(&self.log.directories, segment);
+        let mut examiner = Examiner::new(sectors, part.start..part.end.min(reader.end()));
+        let (read, damaged) = examiner.run(positions, visit)?;
+        Ok((read.end, damaged.iter().any(|range| positions.start < range.positions.end)))
     }
 
     /// Makes a log without segments begin at `base`, a multiple of the segment length.

@@ -29,7 +29,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::index::consume_queue::IndexEntry;
-use crate::log::{CopyError, LogState, Purpose, Scan, SegmentCopy};
+use crate::log::{CopyError, LogState, Purpose, Scan, SegmentCopy, is_following};
 use crate::maintenance::loss::report::report_losses;
 use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
 
@@ -154,7 +154,7 @@ impl DirectoryRemoval<'_> {
         if let Some(last) = engine.log.snapshot().last()
             && last.directory() == directory.id
             && !status.is(LogState::EndMissing)
-            && !status.is(LogState::Following)
+            && !is_following(&engine.log)
         {
             match engine.log.end_segment(Purpose::Padding) {
                 Err(error) if error.kind() == ErrorKind::Full => return Err(error),

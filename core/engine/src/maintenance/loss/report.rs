@@ -110,6 +110,8 @@ fn compute_report(
         claimed.claim(&mut range);
         by_directory.entry(directory).or_default().push(range);
     }
+    let expired = engine.directories.registry().expired_positions();
+    lost.retain(|range| !without(std::slice::from_ref(&range.positions), &expired).is_empty());
     // What is left of a restored range belongs to the gaps that are left of it.
     lost.dedup_by(|next, range| {
         let is_part = next.positions.start <= range.positions.end

@@ -305,7 +305,7 @@ impl Soak {
         let start = self.store.watermarks().unwrap().start;
         let expected = content(&self.store);
         let mut copier = Onlooker::start("back-up", &[&self.root, target]);
-        // Retention must not overtake it: see the known fault `backup-fails-beside-retention`. So
+        // Retention must not overtake it, because it is compared with the store as it is now. So
         // it begins two segments ahead, and a step copies twice as much as a tick appends.
         assert!(copier.step());
         while copier.step() {

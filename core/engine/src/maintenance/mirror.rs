@@ -1,0 +1,188 @@
+//! Writes the log of a backup, which has the bytes of another one at the same positions.
+//!
+//! What the other log could not supply becomes fillers within a segment, an early padding at its
+//! end, or a lost range of whole segments. No byte is written twice.
+
+use std::ops::Range;
+use std::slice;
+use std::sync::Arc;
+
+use crate::base::offsets::{NextOffsets, Position, QueueOffset};
+use crate::engine::Engine;
+use crate::engine::append::append_at;
+use crate::engine::background::{Checkpointer, persist_below};
+use crate::engine::losses::{LossList, describe, lost_gaps, without};
+use crate::error::{Error, ErrorKind, Result};
+use crate::index::checkpoint::MissingRange;
+use crate::index::consume_queue::{ConsumeQueue, MAX_EXPECTED_GAP, MAX_GAP};
+use crate::log::{Ancestry, MIN_FILLER_BYTES, Purpose, filler};
+use crate::maintenance::cleaner::trim_derived;
+
+/// The usual length of the fillers of a long range.
+const FILLER_BYTES: u64 = 256 << 10;
+
+/// The log of a backup during an update. Requires: no other thread appends. After an error, each
+/// call may be repeated.
+#[derive(Clone, Copy, Debug)]
+pub struct Mirror<'a> {
+    engine: &'a Engine,
+    source: &'a Engine,
+}
+
+impl<'a> Mirror<'a> {
+    /// Marks the log as a copy, durably.
+    pub fn begin(engine: &'a Engine, source: &'a Engine, ancestry: Ancestry) -> Result<Self> {
+        engine.log.admit(Purpose::Maintenance)?;
+        engine.log.lineage.save(ancestry)?;
+        // The records of another log would pass them.
+        engine.log.ceilings.stop()?;
+        Ok(Self { engine, source })
+    }
+
+    /// Continues in the segment of `position`.
+    pub fn enter_segment(self, position: Position) -> Result<()> {
+        let start = self.source.log.start();
+        let log = &self.engine.log;
+        let base =
+            Position::new(position.get() - position.get() % self.engine.options.segment_size);
+        if base <= log.appended() {
+            return log.raw().open_segment();
+        }
+        let next = log.snapshot().last().map_or(Position::ZERO, |last| last.end());
+        if next == base {
+            log.end_segment(Purpose::Copy)?;
+        } else if next == Position::ZERO && base <= start {
+            log.raw().start_at(base, Purpose::Copy)?;
+        } else {
+            self.skip(next..base)?;
+            if next == Position::ZERO {
+                log.remove_before(start);
+            }
+        }
+        self.engine.flush_and_index_to(base)?;
+        Checkpointer::new(self.engine).write(false)
+    }
+
+    /// Leaves out whole segments. Once the registry says so, an opening does the rest.
+    fn skip(self, gap: Range<Position>) -> Result<()> {
+        let Engine { log, directories, disk, losses, .. } = self.engine;
+        log.flush_to(log.appended())?;
+        if let Some(last) = log.snapshot().last() {
+            last.sync_name()?;
+        }
+        let kept = gap.start.max(self.source.log.start())..gap.end;
+        let missing = without(&[kept], &self.source.directories.registry().expired_positions());
+        let numbers = |range: &Range<Position>| range.start.get()..range.end.get();
+        directories.begin_change()?.save_registry(|registry| {
+            registry.add_lost(&[numbers(&gap)]);
+            registry.expired.extend(without(slice::from_ref(&gap), &missing).iter().map(numbers));
+            registry.expired.retain(|range| log.start().get() < range.end);
+        })?;
+        log.continue_after(disk.as_ref(), &gap)?;
+        losses.count_change();
+        log.raw().open_segment()
+    }
+
+    /// Appends fillers up to `position`, which is in the last segment. Returns false if the log
+    /// does not end there afterwards, because no filler is that short.
+    pub fn fill_to(self, position: Position, store_ms: i64) -> Result<bool> {
+        loop {
+            let end = self.engine.log.appended();
+            let left = position.since(end);
+            if left < MIN_FILLER_BYTES {
+                return Ok(end == position);
+            }
+            let len = if left < 2 * FILLER_BYTES { left } else { FILLER_BYTES };
+            self.append(end, &filler(len, end, store_ms)?)?;
+        }
+    }
+
+    /// Appends valid records at `position`, the end of the log, and indexes them.
+    pub fn append(self, position: Position, records: &[u8]) -> Result<()> {
+        let end = position + records.len() as u64;
+        if self.engine.log.appended() != end {
+            self.engine.log.admit(Purpose::Copy)?;
+            append_at(self.engine, position, records, Purpose::Copy)?;
+        }
+        self.engine.flush_and_index_to(end)
+    }
+
+    /// Returns true if a message at `offset` needs [`Mirror::expect_gap`], or else would be taken
+    /// for corrupt.
+    #[must_use]
+    pub fn is_far_ahead(queue: &ConsumeQueue, offset: QueueOffset) -> bool {
+        offset.get().saturating_sub(queue.bounds().max.get()) > MAX_GAP
+    }
+
+    /// Lets a queue continue at `offset`, also after a crash.
+    ///
+    /// # Errors
+    /// `TooLarge` if no consume queue can have such a gap.
+    pub fn expect_gap(self, queue: &ConsumeQueue, offset: QueueOffset) -> Result<()> {
+        let gap = offset.get().saturating_sub(queue.bounds().max.get());
+        if gap > MAX_EXPECTED_GAP && queue.had_messages() {
+            let text = format!("the backup has missed too many messages of {}", queue.topic());
+            let error = Error::new(ErrorKind::TooLarge, text).with_advice("begin a new backup");
+            return Err(error.at(&self.engine.root).with_offset(gap).with_limit(MAX_EXPECTED_GAP));
+        }
+        queue.expect_gap(offset);
+        self.engine.log.flush_to(self.engine.log.appended())?;
+        let ends = NextOffsets::from([((queue.topic().to_owned(), queue.id()), offset)]);
+        Checkpointer::new(self.engine).reserve_offsets(&ends)
+    }
+
+    /// Deletes the segments before `end`, whatever holds them. Requires: the other log has done so,
+    /// and no other thread cleans.
+    pub fn discard_before(self, end: Position) -> Result<()> {
+        let log = &self.engine.log;
+        let start = log.snapshot().file_from(end).map_or(end, |(first, _)| first.base());
+        persist_below(self.engine, start)?;
+        log.remove_before(start);
+        log.remove_expired_files()?;
+        trim_derived(self.engine)
+    }
+
+    /// Removes a queue from the list of losses, which would otherwise reserve its old offsets.
+    pub fn forget_losses(self, queue: &ConsumeQueue) -> Result<()> {
+        let mut list = LossList::lock(self.engine);
+        let mut ranges = list.ranges(&lost_gaps(self.engine))?.to_vec();
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        for range in &mut ranges {
+            range.runs.retain(|(name, _)| name.0 != queue.topic() || name.1 != queue.id());
+        }
+        list.known.ranges = Some(Arc::new(ranges));
+        list.save()
+    }
+
+    /// Notes durably that a range is about to be left out.
+    pub fn omit(self, range: &Range<Position>) -> Result<()> {
+        let log = &self.engine.log;
+        let mut ancestry = log.lineage.get().expect("the log is a copy");
+        let new = range.start.max(log.appended())..range.end;
+        let expired = self.source.directories.registry().expired_positions();
+        let new = without(&without(&[new], &expired), &ancestry.omitted);
+        ancestry.omitted.extend(new);
+        ancestry.omitted.sort_by_key(|range| range.start);
+        log.lineage.save(ancestry)
+    }
+
+    /// Lists the messages that were left out as lost. Requires: the queues have their ends.
+    pub fn save_losses(self) -> Result<()> {
+        let engine = self.engine;
+        let gaps = lost_gaps(engine);
+        let omitted = engine.log.lineage.get().expect("the log is a copy").omitted;
+        if gaps.is_empty() && omitted.is_empty() {
+            return Ok(());
+        }
+        let mut list = LossList::lock(engine);
+        let mut ranges = list.ranges(&gaps)?.to_vec();
+        for filled in describe(engine, &without(&omitted, &gaps))? {
+            ranges.push(MissingRange { bytes: 0, ..filled });
+        }
+        list.known.ranges = Some(Arc::new(ranges));
+        engine.losses.count_change();
+        list.save()
+    }
+}

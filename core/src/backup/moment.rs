@@ -1,0 +1,142 @@
+//! One moment of a store: a durable end of its log, and all that belongs to it.
+
+use std::time::Duration;
+
+use spanlog_engine::base::notifier::Notifier;
+use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
+use spanlog_engine::disk::{Access, Deadline};
+use spanlog_engine::engine::losses::assigned_end;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::Durability;
+
+use crate::journal::{Content, Deletions, forgotten_ms};
+use crate::store::LocalStore;
+
+/// A writing process saves within this time how far it has flushed.
+const WATERMARKS_TIME: Duration = Duration::from_secs(7);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What a copy gets.
+#[derive(Debug)]
+pub struct Moment {
+    pub start: Position,
+    /// The earlier records are durable and acknowledged.
+    pub end: Position,
+    /// The next offsets, counting missing records too.
+    pub queue_ends: NextOffsets,
+    /// It is not later than `end`. The changes in between are among the records.
+    pub journal: Result<Content>,
+    /// The journal may lack those that were made on a full disk.
+    pub deletions: Deletions,
+    /// True if the store has ever forgotten a deleted topic.
+    pub has_forgotten: bool,
+    /// The offsets below which the store has no parked messages.
+    pub parked_starts: NextOffsets,
+}
+
+impl Moment {
+    /// Returns the present moment of a store, or the latest durable one that reaches `least`.
+    pub fn of(store: &LocalStore, least: Position) -> Result<Self> {
+        let engine = &store.engine;
+        let log = engine.log();
+        store.refresh()?;
+        let leaves_flushing = leaves_flushing_to_writer(store);
+        if leaves_flushing && engine.options().background {
+            wait_for_watermarks(store)?;
+        }
+        let mut deletions = engine.queues().deletions();
+        let journal = store.journal.export(|| store.refresh());
+        let parked_starts = store.parking.starts();
+        let start = log.start();
+        store.wait_indexed()?;
+        // A name that is forgotten meanwhile would have offsets from two of its uses.
+        let read_ends = || -> Result<_> {
+            let current = engine.queues().deletions();
+            deletions.retain(|name, end| current.get(name).is_some_and(|now| *end <= *now));
+            Ok((queue_ends(store)?, log.visible().end()))
+        };
+        let (mut queue_ends, mut end) = match &store.view {
+            Some(view) => view.between_refreshes(read_ends)?,
+            None => store.cursors.without_forgetting(read_ends)?,
+        };
+        let changed_at = journal.as_ref().map_or(Position::ZERO, Content::position);
+        let durable = log.flushed().max(least).max(changed_at);
+        if leaves_flushing && durable < end {
+            log::warn!("leaving out the last {} bytes, which are not durable yet", end - durable);
+            end = durable;
+            limit_ends(store, &mut queue_ends, end)?;
+        }
+        make_durable(store, end)?;
+        let has_forgotten = store.journal.read(forgotten_ms).is_ok_and(|time| time.is_some());
+        if has_forgotten && store.view.as_ref().is_some_and(|view| view.may_lack_topics()) {
+            let text = "the source has fallen behind its retention: repeat the copy";
+            return Err(Error::new(ErrorKind::Gone, text).at(engine.root()));
+        }
+        Ok(Self { start, end, queue_ends, journal, deletions, has_forgotten, parked_starts })
+    }
+}
+
+/// Returns true if another process writes the store, and spares its disk with rare flushes.
+fn leaves_flushing_to_writer(store: &LocalStore) -> bool {
+    let Durability::Async { interval, .. } = store.engine.policy().durability else { return false };
+    store.view.is_some() && interval > WATERMARKS_TIME
+}
+
+/// Waits until the writing process has saved how much of the present log is durable.
+fn wait_for_watermarks(store: &LocalStore) -> Result<()> {
+    let log = store.engine.log();
+    let end = log.appended();
+    let deadline = Deadline::after(WATERMARKS_TIME);
+    while log.flushed() < end && !deadline.remaining().is_zero() {
+        Notifier::default().wait(POLL_INTERVAL);
+        store.refresh()?;
+    }
+    Ok(())
+}
+
+fn queue_ends(store: &LocalStore) -> Result<NextOffsets> {
+    let mut ends = NextOffsets::new();
+    for queue in store.engine.queues().all() {
+        ends.insert((queue.topic().to_owned(), queue.id()), assigned_end(&store.engine, &queue)?);
+    }
+    Ok(ends)
+}
+
+/// Takes the messages from `position` on out of the `ends`.
+fn limit_ends(store: &LocalStore, ends: &mut NextOffsets, position: Position) -> Result<()> {
+    for ((topic, id), end) in ends {
+        let Some(queue) = store.engine.queues().find(topic, *id) else { continue };
+        let first = QueueOffset::new(queue.first_at(position)?);
+        if first < queue.bounds().max {
+            *end = first;
+        }
+    }
+    Ok(())
+}
+
+/// Keeps a power failure from ending the log before `end`.
+fn make_durable(store: &LocalStore, end: Position) -> Result<()> {
+    let log = store.engine.log();
+    if end <= log.flushed() {
+        return Ok(());
+    }
+    if store.view.is_none() {
+        return log.flush_to(end);
+    }
+    // The saved watermark lags by seconds, RocketMQ saves none, and the writer may be dead.
+    let disk = &store.disk;
+    for segment in log.snapshot().segments() {
+        let dir = segment.path().parent().expect("a segment file is in a directory");
+        if segment.end() <= log.flushed() || end < segment.base() || disk.is_read_only(dir) {
+            continue;
+        }
+        let synced = disk.open(segment.path(), Access::Read).and_then(|file| file.sync());
+        if let Err(error) = synced.and_then(|()| disk.sync_dir(dir)) {
+            // The writer flushes a segment before it moves or deletes it.
+            if disk.stat(segment.path())?.is_some() {
+                return Err(error);
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! Opens and closes the target of a copy, for [`Store::backup`] and for the command.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use spanlog_engine::directory::registry_path;
+use spanlog_engine::disk::{Disk, OsDisk};
+use spanlog_engine::engine::background::Next;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::files::envelope::{self, Kind};
+use spanlog_engine::files::{CHECKPOINT, LAST_BACKUP, private_dir};
+use spanlog_engine::log::Descent;
+use spanlog_engine::options::DirectoryOptions;
+
+use crate::backup::copy::StoreCopy;
+use crate::backup::history::is_empty;
+use crate::backup::options::prepare_options;
+use crate::handle::Store;
+use crate::host::BackupReport;
+use crate::options::Options;
+use crate::store::{LocalStore, Task};
+use crate::timer::is_interrupted;
+
+impl LocalStore {
+    pub(crate) fn backup(&self, path: &Path) -> Result<BackupReport> {
+        self.engine.check_open()?;
+        let disk = self.disk.for_copy(path)?.unwrap_or_else(|| Arc::clone(&self.disk));
+        let target = open_target(self, &disk, path, &[], self.options.segment_size)?;
+        if target.options().segment_size != self.options.segment_size {
+            let text = "the target is a store with another segment size";
+            return Err(Error::new(ErrorKind::Invalid, text).at(path));
+        }
+        let mut copy = StoreCopy::of(self, &target)?;
+        while copy.step()?.is_some() {
+            if is_interrupted() {
+                let text = "the backup was interrupted: call again to continue";
+                return Err(Error::new(ErrorKind::Unresponsive, text).at(path));
+            }
+        }
+        copy.close()
+    }
+
+    /// Returns the age of the latest backup. Any process may have made it.
+    pub(crate) fn backup_age_ms(&self) -> Option<u64> {
+        if self.engine.directories().drives().root_failure().is_some() {
+            return None;
+        }
+        let path = private_dir(self.engine.root()).join(LAST_BACKUP);
+        let bytes = self.engine.disk().read(&path).ok()??;
+        let time_ms = envelope::decode(Kind::LastBackup, &bytes).ok()?;
+        Some(self.engine.clock().now_ms().saturating_sub(time_ms).max(0).unsigned_abs())
+    }
+
+    /// The only change that a backup makes to its source, also to one that was opened read-only.
+    fn save_backup_time(&self, time_ms: i64) -> Result<()> {
+        let root = self.engine.root();
+        // A store of RocketMQ gets no file of spanlog.
+        if self.disk.is_read_only(root) || self.disk.stat(&registry_path(root))?.is_none() {
+            return Ok(());
+        }
+        let bytes = envelope::encode(Kind::LastBackup, &time_ms);
+        self.disk.replace(&private_dir(root).join(LAST_BACKUP), &bytes)
+    }
+}
+
+impl StoreCopy<'_> {
+    /// Opens or creates a target.
+    #[doc(hidden)]
+    pub fn open_target(
+        source: &Store,
+        path: &Path,
+        directories: &[DirectoryOptions],
+        segment_size: u64,
+    ) -> Result<Store> {
+        let disk: Arc<dyn Disk> = Arc::new(OsDisk::for_store(path)?);
+        open_target(source.local()?, &disk, path, directories, segment_size)
+    }
+
+    /// Applies the retention of such a target, closes it, and has the source remember the backup.
+    /// Requires: the copy is complete.
+    #[doc(hidden)]
+    pub fn close(self) -> Result<BackupReport> {
+        while self.target.run(Task::Clean)? == Next::Again {}
+        self.target.close()?;
+        if self.update.is_some()
+            && self.ancestry.descent == Descent::Backup
+            && let Some(time_ms) = self.ancestry.time_ms
+            && let Err(error) = self.source.save_backup_time(time_ms)
+        {
+            log::warn!("the store cannot remember the time of this backup: {error}");
+        }
+        Ok(self.report)
+    }
+}
+
+fn open_target(
+    source: &LocalStore,
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    directories: &[DirectoryOptions],
+    segment_size: u64,
+) -> Result<Store> {
+    if disk.stat(path)?.is_some_and(|found| found.canonical == source.engine.root()) {
+        return Err(Error::new(ErrorKind::Invalid, "the target is the store itself").at(path));
+    }
+    // Nothing may be delivered or deleted in a store that turns out to be no backup.
+    let mut options = Options::new().exclusive().background(false).deliver(false);
+    options.directories = directories.to_vec();
+    let of_source = source.options_in_force();
+    // An existing store keeps its sizes.
+    if disk.stat(&registry_path(path))?.is_none() && disk.stat(&path.join(CHECKPOINT))?.is_none() {
+        options = options
+            .segment_size(segment_size)
+            .queue_file_size(of_source.queue_file_size)
+            .index_slots(of_source.index_slots)
+            .index_entries(of_source.index_entries);
+    }
+    let clock = source.engine.clock();
+    let open = || Store::open_on(Arc::clone(disk), Arc::clone(clock), path, options.clone());
+    let target = open()?;
+    if target.options().delay_levels == of_source.delay_levels {
+        return Ok(target);
+    }
+    // The levels are only saved in a target that is accepted, and apply from its next opening on.
+    if is_empty(target.local()?)? {
+        prepare_options(source, target.local()?, true)?;
+    } else {
+        StoreCopy::of(source, &target)?;
+    }
+    target.close()?;
+    open()
+}

@@ -1,0 +1,317 @@
+//! Backups: who may update one, and what it has after damage, gaps and interruptions.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::embedding::{Next, Task};
+use spanlog::internal::Limits;
+use spanlog::internal::disk::MemDisk;
+use spanlog::repair::StoreCopy;
+use spanlog::{
+    CursorOptions, Durability, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store,
+};
+use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::machine::Machine;
+use spanlog_tests::small_store::{
+    NOW_MS, ROOT, TOPIC, append, bare_options, check, open, open_at, options, survivors,
+};
+
+use crate::active_disk::{active_directory, check_sound};
+use crate::known_faults::{copy, open_backup, trim_all};
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY_MS: i64 = 24 * 3_600_000;
+
+fn new_store() -> Store {
+    open(&Arc::new(MemDisk::new()), options()).unwrap()
+}
+
+fn copy_of(source: &Store) -> Store {
+    let target = new_store();
+    copy(source, &target).unwrap();
+    target
+}
+
+#[track_caller]
+fn assert_refused(source: &Store, target: &Store) {
+    assert_eq!(copy(source, target).unwrap_err().kind(), ErrorKind::Invalid);
+}
+
+#[track_caller]
+fn assert_same_bytes(store: &Store, backup: &Store) {
+    for segment in store.segments().unwrap() {
+        let bytes = |store: &Store| store.read_log(segment.base, 4096).unwrap();
+        assert!(bytes(store) == bytes(backup), "the segments at {} differ", segment.base);
+    }
+}
+
+#[test]
+fn a_store_knows_the_age_of_a_backup_that_a_reader_has_made() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    append(&store, 0..60);
+    assert_eq!(store.inspect().unwrap().backup_age_ms, None);
+    let report = machine.open(options().read_only(true)).backup("/backup").unwrap();
+    assert_eq!((report.records, report.end), (60, store.watermarks().unwrap().appended));
+    machine.clock.advance(5000);
+    assert_eq!(store.metrics().unwrap().backup_age_ms, Some(5000));
+    assert_same_bytes(&store, &open_backup(&machine.mem, "/backup"));
+}
+
+#[test]
+fn each_change_by_a_program_ends_the_updates() {
+    let changes: [fn(&Store); 5] = [
+        |store| append(store, 6..7),
+        |store| store.set_state("key", Some(b"1")).unwrap(),
+        |store| store.delete_topic(TOPIC, false).unwrap(),
+        |store| store.set_topic_limits(TOPIC, Some(DAY), 0).unwrap(),
+        |store| drop(store.cursor(TOPIC, "audit", CursorOptions::new()).unwrap()),
+    ];
+    for change in changes {
+        let store = new_store();
+        append(&store, 0..6);
+        let disk = Arc::new(MemDisk::new());
+        let backup = open_backup(&disk, ROOT);
+        copy(&store, &backup).unwrap();
+        change(&backup);
+        append(&store, 6..60);
+        trim_all(&store);
+        assert_refused(&store, &open_backup(&Arc::new(disk.crash(&mut || false)), ROOT));
+    }
+}
+
+#[test]
+fn an_operator_can_drain_and_trim_a_backup() {
+    let store = new_store();
+    append(&store, 0..50);
+    let backup = copy_of(&store);
+    backup.drain(active_directory(&backup)).unwrap();
+    trim_all(&backup);
+    trim_all(&store);
+    append(&store, 50..100);
+    copy(&store, &backup).unwrap();
+    assert_same_bytes(&store, &backup);
+}
+
+#[test]
+fn delayed_messages_are_delivered_in_a_restored_store_and_for_a_consumer() {
+    let store = new_store();
+    store.append(&Message::new(TOPIC, 0, b"later").delay(DAY)).unwrap();
+    for (source, has_cursor) in [(copy_of(&store), false), (store, true)] {
+        let disk = Arc::new(MemDisk::new());
+        copy(&source, &open_backup(&disk, ROOT)).unwrap();
+        let opened = open_at(&disk, bare_options(), NOW_MS + 2 * DAY_MS).unwrap();
+        let _cursor = has_cursor.then(|| opened.cursor(TOPIC, "audit", CursorOptions::new()));
+        while opened.run(Task::Deliver).unwrap() == Next::Again {}
+        assert_eq!(opened.bounds(TOPIC, 0).unwrap().unwrap().max.get(), 1);
+    }
+}
+
+#[test]
+fn only_a_store_from_the_latest_backup_continues_it() {
+    for has_gap in [false, true] {
+        let store = new_store();
+        append(&store, 0..6);
+        let backup = copy_of(&store);
+        let older = copy_of(&backup);
+        append(&store, 6..12);
+        copy(&store, &backup).unwrap();
+        let latest = copy_of(&backup);
+        append(&older, 6..90);
+        append(&latest, 12..90);
+        if has_gap {
+            trim_all(&older);
+            trim_all(&latest);
+        }
+        assert_refused(&older, &backup);
+        copy(&latest, &backup).unwrap();
+        assert_same_bytes(&latest, &backup);
+    }
+}
+
+#[test]
+fn a_copy_does_not_roll_back_an_ancestor() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    store.set_state("key", Some(b"old")).unwrap();
+    let backup = copy_of(&store);
+    let second = copy_of(&backup);
+    store.set_state("key", Some(b"new")).unwrap();
+    assert_refused(&second, &store);
+    machine.clock.advance(1);
+    copy(&store, &backup).unwrap();
+    assert_refused(&second, &backup);
+}
+
+#[test]
+fn a_copy_keeps_the_retention_of_its_target() {
+    let disk = Arc::new(MemDisk::new());
+    open(&disk, bare_options().retention(30 * DAY)).unwrap().close().unwrap();
+    let target = open_backup(&disk, ROOT);
+    copy(&new_store(), &target).unwrap();
+    assert_eq!(target.options().retention, 30 * DAY);
+}
+
+#[test]
+fn a_reader_does_not_flush_for_a_writer_that_spares_its_disk() {
+    let disk = Arc::new(MemDisk::new());
+    let rarely = Durability::Async { interval: Duration::from_secs(3600), bytes: 1 << 20 };
+    append(&open(&disk, options().durability(rarely)).unwrap(), 0..3);
+    let store = open(&disk, options()).unwrap();
+    append(&store, 3..6);
+    let backup = copy_of(&open(&disk, options().read_only(true)).unwrap());
+    check(&backup, 0..3);
+    copy(&store, &backup).unwrap();
+    check(&backup, 0..6);
+}
+
+#[test]
+fn a_backup_gets_the_jobs_that_retention_moves_meanwhile() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    store.cursor("jobs", "workers", CursorOptions::new()).unwrap().close().unwrap();
+    store.append(&Message::new("jobs", 0, b"job")).unwrap();
+    append(&store, 0..100);
+    store.close().unwrap();
+    let source = open(&disk, options().read_only(true)).unwrap();
+    let backup = new_store();
+    let mut copy = StoreCopy::new(&source, &backup).unwrap();
+    trim_all(&open(&disk, options()).unwrap());
+    while copy.step().unwrap().is_some() {}
+    assert!(backup.watermarks().unwrap().start > Position::ZERO);
+    let cursor = backup.cursor("jobs", "workers", CursorOptions::new()).unwrap();
+    assert_eq!(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len(), 1);
+}
+
+#[test]
+fn an_update_over_a_gap_survives_a_power_failure_at_any_call() {
+    let store = new_store();
+    append(&store, 0..6);
+    let first = Arc::new(MemDisk::new());
+    copy(&store, &open_backup(&first, ROOT)).unwrap();
+    append(&store, 6..60);
+    trim_all(&store);
+    append(&store, 60..90);
+    let expected: Vec<_> = (0..6).chain(survivors(&store).numbers).collect();
+    for nth in 1.. {
+        let mem = Arc::new(first.kill());
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        let target = open(&disk, bare_options()).unwrap();
+        disk.fail_from(nth);
+        let is_complete = copy(&store, &target).is_ok();
+        let mut random = fastrand::Rng::with_seed(nth);
+        let crashed = Arc::new(mem.crash(&mut || random.bool()));
+        let backup = open_backup(&crashed, ROOT);
+        copy(&store, &backup).unwrap();
+        assert_eq!(survivors(&backup).numbers, expected, "{nth}");
+        assert_eq!(backup.losses().unwrap(), [], "{nth}");
+        assert_same_bytes(&store, &backup);
+        backup.close().unwrap();
+        check_sound(&crashed);
+        if is_complete {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_backup_can_be_updated_after_a_power_failure_of_its_source() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    let backup = new_store();
+    append(&store, 0..6);
+    copy(&open(&disk, options().read_only(true)).unwrap(), &backup).unwrap();
+    let store = open(&Arc::new(disk.crash(&mut || false)), options()).unwrap();
+    append(&store, 6..12);
+    assert!(copy(&store, &backup).is_ok());
+}
+
+/// Nothing tells the program that it has opened a backup, so it delivers what is due.
+#[test]
+fn a_backup_can_be_updated_after_a_program_has_opened_it() {
+    let store = new_store();
+    store.append(&Message::new(TOPIC, 0, b"later").delay(DAY)).unwrap();
+    let disk = Arc::new(MemDisk::new());
+    let backup = open_backup(&disk, ROOT);
+    copy(&store, &backup).unwrap();
+    backup.close().unwrap();
+    let opened = open_at(&disk, bare_options(), NOW_MS + 2 * DAY_MS).unwrap();
+    while opened.run(Task::Deliver).unwrap() == Next::Again {}
+    opened.close().unwrap();
+    assert!(copy(&store, &open_backup(&disk, ROOT)).is_ok());
+}
+
+/// The direction that once restored the store must not stay open after the store has changed.
+#[test]
+fn a_copy_does_not_roll_back_a_restored_store() {
+    let first = new_store();
+    let backup = new_store();
+    append(&first, 0..6);
+    first.set_state("balance", Some(b"old")).unwrap();
+    copy(&first, &backup).unwrap();
+    let store = new_store();
+    copy(&backup, &store).unwrap();
+    store.set_state("balance", Some(b"new")).unwrap();
+    assert_refused(&backup, &store);
+    let value = store.state("balance").unwrap().unwrap();
+    assert_eq!(value, b"new");
+}
+
+/// The store has no journal yet, and no room to create one for the deletion.
+#[test]
+fn a_topic_that_was_deleted_on_a_full_disk_is_deleted_in_the_backup() {
+    let count = |store: &Store| {
+        store.read("customer", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().len()
+    };
+    let disk = Arc::new(MemDisk::new());
+    disk.set_capacity(Path::new(ROOT), 1 << 20);
+    let store = open(&disk, options().key_index(false)).unwrap();
+    store.append(&Message::new("customer", 0, b"private")).unwrap();
+    store.delete_topic("customer", false).unwrap();
+    disk.set_capacity(Path::new(ROOT), 1 << 30);
+    store.close().unwrap();
+    let source = open(&disk, bare_options().read_only(true)).unwrap();
+    assert_eq!(count(&source), 0);
+    let backup = new_store();
+    copy(&source, &backup).unwrap();
+    assert_eq!(count(&backup), 0);
+}
+
+/// Returns true if an interrupted backup continues after `delete` has removed what it has copied.
+fn interrupted_backup_continues(delete: fn(&Store)) -> bool {
+    let first = new_store();
+    let store = new_store();
+    copy(&first, &store).unwrap();
+    append(&store, 0..60);
+    let disk = Arc::new(MemDisk::with_limits(Limits { step_bytes: 4096, ..Limits::DEFAULT }));
+    let backup = open_backup(&disk, "/backup");
+    let mut interrupted = StoreCopy::new(&store, &backup).unwrap();
+    assert!(interrupted.step().unwrap().is_some_and(|progress| progress.done < progress.total));
+    backup.close().unwrap();
+    append(&store, 60..120);
+    delete(&store);
+    let backup = open_backup(&disk, "/backup");
+    copy(&store, &backup).is_ok()
+}
+
+#[test]
+fn an_interrupted_backup_of_a_restored_store_continues() {
+    assert!(interrupted_backup_continues(trim_all));
+    let continues = interrupted_backup_continues(|store| store.delete_topic(TOPIC, true).unwrap());
+    assert!(continues);
+}
+
+#[test]
+fn corrupt_files_about_backups_stop_no_store_and_allow_no_update() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..6);
+    store.backup("/backup").unwrap();
+    for path in ["/store/.spanlog/backed-up", "/backup/.spanlog/source"] {
+        disk.flip(Path::new(path), 11, 1).unwrap();
+    }
+    assert_eq!(store.inspect().unwrap().backup_age_ms, None);
+    assert_eq!(store.backup("/backup").unwrap_err().kind(), ErrorKind::Invalid);
+    check(&open_backup(&disk, "/backup"), 0..6);
+}

@@ -1015,6 +1015,23 @@ export class Store {
    */
   restore(backup: string | URL): Promise<Restoration>;
   /**
+   * Makes a backup of the store, or adds what is new to an earlier one.
+   *
+   * A backup is a store with the same bytes at the same positions, and with the cursors and the
+   * state of the same moment. It has only durable messages, and keeps those that expire here. Each
+   * record is verified as it is copied. The store can be in use meanwhile, and can be open
+   * read-only. After an interruption, call again to continue.
+   *
+   * @param path A new or empty directory, or a backup of this store that no program has changed.
+   * @throws `SPANLOG_INVALID` if `path` has another store, or a backup that this store does not
+   * continue.
+   * @throws `SPANLOG_LOCKED` if the backup is open for writing.
+   * @throws `SPANLOG_CORRUPT` or `SPANLOG_OFFLINE` if some records cannot be read. The backup has
+   * all others.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if a file cannot be read or written.
+   */
+  backup(path: string | URL): Promise<BackupReport>;
+  /**
    * Moves all segments out of a directory, and returns when it is empty and can be removed.
    *
    * The directory gets the role `draining`, which is saved: the store continues if the call is
@@ -2317,6 +2334,32 @@ export type Offset = bigint | number;
 
 // Generated from the reports (interfaces):
 
+/** The content of the file `source`. */
+export interface Ancestry {
+  /** What has become of the copy. */
+  descent: Descent;
+  /** The id of the store whose log it has, even if that came through another copy. */
+  source: number;
+  /** The id that this store shares with the other nodes of its group. */
+  group: number;
+  /** No byte from here on was copied. */
+  end: bigint;
+  /** The time of the last moment that was copied completely, in milliseconds since 1970. */
+  timeMs?: number;
+  /** The ranges that were left out since then, and that the list of losses does not have yet. */
+  omitted: Range[];
+}
+
+/** What a backup or its update has copied. */
+export interface BackupReport {
+  /** Number of new records. */
+  records: number;
+  /** Their length in bytes. */
+  bytes: number;
+  /** The position up to which the backup has the log. */
+  end: bigint;
+}
+
 /** The range of offsets of a queue. */
 export interface Bounds {
   /** Offset of the first message that still exists; equal to `max` if there is none. */
@@ -2413,6 +2456,15 @@ export interface DeletedSegment {
   /** Why it was deleted, for people. */
   reason: string;
 }
+
+/** What has become of a copy. */
+export type Descent =
+  /** It is unchanged, and can be updated. */
+  | 'backup'
+  /** The same, but it is a complete copy of a backup, and so probably about to be used. */
+  | 'restored'
+  /** It has changes of its own. */
+  | 'independent';
 
 /** State of a directory. */
 export interface DirectoryReport {
@@ -2600,6 +2652,8 @@ export interface Inspection {
   files: FileSpace;
   /** The option `capacity`, if it is set. It limits `storeBytes`, apart from some saved files. */
   capacityBytes?: number;
+  /** The time since the moment that the last complete backup has copied, if one was made. */
+  backupAgeMs?: number;
   /** The part of `storeBytes` that the entries of the indexes take. They are in the root. */
   indexBytes: number;
   /** The disk of the root. It has no segments, unless a directory has the same `device`. */
@@ -2764,6 +2818,8 @@ export interface Metrics {
   files: FileSpace;
   /** The option `capacity`, if it is set. It limits `storeBytes`, apart from some saved files. */
   capacityBytes?: number;
+  /** The time since the moment that the last complete backup has copied, if one was made. */
+  backupAgeMs?: number;
   /** Number of messages that were ever appended to queues. */
   appendedMessages: number;
   /** Number of bytes that were ever appended to the log, including the padding of segments. */

@@ -2281,6 +2281,29 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_restore(
     spanlog_store *store, const char *backup, spanlog_report **report, spanlog_error **error);
 
 /**
+ * Makes a backup of the store, or adds what is new to an earlier one.
+ *
+ * A backup is a store with the same bytes at the same positions, and with the cursors and the
+ * state of the same moment. It has only durable messages, and keeps those that expire here. Each
+ * record is verified as it is copied. The store can be in use meanwhile, and can be open
+ * read-only. After an interruption, call again to continue.
+ *
+ * Arguments:
+ * - `path`: a new or empty directory, or a backup of this store that no program has changed.
+ * - `report`: receives the result. Its JSON text is an object of type BackupReport.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: `path` has another store, or a backup that this store does not
+ *   continue.
+ * - SPANLOG_STATUS_LOCKED: the backup is open for writing.
+ * - SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_OFFLINE: some records cannot be read. The backup has
+ *   all others.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: a file cannot be read or written.
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_backup(
+    spanlog_store *store, const char *path, spanlog_report **report, spanlog_error **error);
+
+/**
  * Moves all segments out of a directory, and returns when it is empty and can be removed.
  *
  * The directory gets the role `draining`, which is saved: the store continues if the call is

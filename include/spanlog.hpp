@@ -1255,6 +1255,13 @@ public:
             return spanlog_store_restore(store_.get(), detail::without_nul(backup), report, error);
         });
     }
+    /// Makes a backup of the store, or adds what is new to an earlier one. The result is JSON text.
+    /// See spanlog_store_backup().
+    std::string backup(const std::string &path) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_backup(store_.get(), detail::without_nul(path), report, error);
+        });
+    }
     /// Moves all segments out of a directory, and returns when it is empty and can be removed. See
     /// spanlog_store_drain().
     void drain(const std::string &path) {

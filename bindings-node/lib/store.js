@@ -479,6 +479,10 @@ class Store {
     return this.#callAsync('restore', { backup: toPath('backup', backup) });
   }
 
+  async backup(path) {
+    return this.#callAsync('backup', { path: toPath('path', path) });
+  }
+
   async drain(path) {
     await this.#callAsync('drain', { path: toPath('path', path) });
   }

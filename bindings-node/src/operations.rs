@@ -40,6 +40,7 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("setRole", set_role),
     ("removeDirectory", remove_directory),
     ("restore", restore),
+    ("backup", backup),
     ("drain", drain),
     ("planRebalance", plan_rebalance),
     ("rebalance", rebalance),
@@ -181,6 +182,11 @@ fn remove_directory(store: &Store, args: &Arguments) -> Result<Value> {
 fn restore(store: &Store, args: &Arguments) -> Result<Value> {
     let backup = args.required("backup")?.text()?;
     Ok(json!(store.restore(backup)?))
+}
+
+fn backup(store: &Store, args: &Arguments) -> Result<Value> {
+    let path = args.required("path")?.text()?;
+    Ok(json!(store.backup(path)?))
 }
 
 fn drain(store: &Store, args: &Arguments) -> Result<Value> {

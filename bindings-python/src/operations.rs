@@ -546,6 +546,33 @@ impl Store {
         reports::report(py, &self.detached(py, |store| store.restore(backup))?)
     }
 
+    /// Makes a backup of the store, or adds what is new to an earlier one.
+    ///
+    /// A backup is a store with the same bytes at the same positions, and with the cursors and the
+    /// state of the same moment. It has only durable messages, and keeps those that expire here.
+    /// Each record is verified as it is copied. The store can be in use meanwhile, and can be open
+    /// read-only. After an interruption, call again to continue.
+    ///
+    /// Args:
+    ///     path: A new or empty directory, or a backup of this store that no program has changed.
+    ///
+    /// Returns:
+    ///     BackupReport.
+    ///
+    /// Raises:
+    ///     InvalidError: `path` has another store, or a backup that this store does not continue.
+    ///     LockedError: The backup is open for writing.
+    ///     CorruptError, OfflineError: Some records cannot be read. The backup has all others.
+    ///     StorageError, FullError: A file cannot be read or written.
+    ///     ClosedError: The store was closed.
+    fn backup<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = arguments::path)] path: PathBuf,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.detached(py, |store| store.backup(path))?)
+    }
+
     /// Moves all segments out of a directory, and returns when it is empty and can be removed.
     ///
     /// The directory gets the role `draining`, which is saved: the store continues if the call is

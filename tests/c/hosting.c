@@ -195,6 +195,16 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
         if (status >= 0) put_named_report(result, "result", out);
         return status;
     }
+    if (IS("backup")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_backup(
+            store,
+            scenario_path(step, "path", (char[8192]){0}),
+            &out,
+            error);
+        if (status >= 0) put_named_report(result, "result", out);
+        return status;
+    }
     if (IS("drain")) {
         return spanlog_store_drain(store, scenario_path(step, "path", (char[8192]){0}), error);
     }

@@ -97,6 +97,8 @@ from .errors import (
     VersionError,
 )
 from .reports import (
+    Ancestry,
+    BackupReport,
     Bounds,
     CleanPlan,
     CursorQueue,
@@ -140,6 +142,8 @@ from .worker import Worker
 
 # `cargo xtask gen` updates this list, and the imports of the reports.
 __all__ = [
+    "Ancestry",
+    "BackupReport",
     "Batch",
     "Bounds",
     "CleanPlan",

@@ -103,6 +103,43 @@ class Delivery:
 
 
 @dataclass(frozen=True, slots=True)
+class Ancestry:
+    """The content of the file `source`.
+
+    Attributes:
+        descent: What has become of the copy.
+        source: The id of the store whose log it has, even if that came through another copy.
+        group: The id that this store shares with the other nodes of its group.
+        end: No byte from here on was copied.
+        time: The time of the last moment that was copied completely, in seconds since 1970.
+        omitted: The ranges that were left out since then, and that the list of losses does not have
+            yet.
+    """
+
+    descent: Descent
+    source: int
+    group: int
+    end: int
+    time: float | None
+    omitted: list[range]
+
+
+@dataclass(frozen=True, slots=True)
+class BackupReport:
+    """What a backup or its update has copied.
+
+    Attributes:
+        records: Number of new records.
+        bytes: Their length in bytes.
+        end: The position up to which the backup has the log.
+    """
+
+    records: int
+    bytes: int
+    end: int
+
+
+@dataclass(frozen=True, slots=True)
 class Bounds:
     """The range of offsets of a queue.
 
@@ -222,6 +259,14 @@ class DeletedSegment:
     at: float
     is_forced: bool
     reason: str
+
+
+# What has become of a copy.
+Descent = Literal[
+    "backup",
+    "restored",
+    "independent",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -397,6 +442,8 @@ class Inspection:
         files: That space by kind of file.
         capacity_bytes: The option `capacity`, if it is set. It limits `store_bytes`, apart from
             some saved files.
+        backup_age: The time since the moment that the last complete backup has copied, if one was
+            made.
         index_bytes: The part of `store_bytes` that the entries of the indexes take. They are in the
             root.
         root_disk: The disk of the root. It has no segments, unless a directory has the same
@@ -422,6 +469,7 @@ class Inspection:
     store_bytes: int
     files: FileSpace
     capacity_bytes: int | None
+    backup_age: float | None
     index_bytes: int
     root_disk: DirectoryReport
     directories: list[DirectoryReport]
@@ -575,6 +623,8 @@ class Metrics:
         files: That space by kind of file.
         capacity_bytes: The option `capacity`, if it is set. It limits `store_bytes`, apart from
             some saved files.
+        backup_age: The time since the moment that the last complete backup has copied, if one was
+            made.
         appended_messages: Number of messages that were ever appended to queues.
         appended_bytes: Number of bytes that were ever appended to the log, including the padding of
             segments.
@@ -616,6 +666,7 @@ class Metrics:
     store_bytes: int
     files: FileSpace
     capacity_bytes: int | None
+    backup_age: float | None
     appended_messages: int
     appended_bytes: int
     refused_appends: int
@@ -1125,6 +1176,7 @@ class Watermarks:
 _TIMES = {
     "age_ms": "age",
     "at_ms": "at",
+    "backup_age_ms": "backup_age",
     "due_ms": "due_time",
     "flush_time_us": "flush_time",
     "from_ms": "from_time",

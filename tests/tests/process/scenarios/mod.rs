@@ -70,6 +70,7 @@ macro_rules! scenarios {
 scenarios! {
     // Generated from the scenarios (names):
     append_and_read,
+    backup,
     batches,
     clean,
     closed,

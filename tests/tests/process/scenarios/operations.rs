@@ -42,6 +42,7 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("set_role", set_role),
     ("remove_directory", remove_directory),
     ("restore", restore),
+    ("backup", backup),
     ("drain", drain),
     ("plan_rebalance", plan_rebalance),
     ("rebalance", rebalance),
@@ -190,6 +191,11 @@ fn remove_directory(store: &Store, step: &Value, folder: &Path) -> Result<Value>
 fn restore(store: &Store, step: &Value, folder: &Path) -> Result<Value> {
     let backup = folder.join(text(step, "backup"));
     store.restore(backup).map(|response| json!(response))
+}
+
+fn backup(store: &Store, step: &Value, folder: &Path) -> Result<Value> {
+    let path = folder.join(text(step, "path"));
+    store.backup(path).map(|response| json!(response))
 }
 
 fn drain(store: &Store, step: &Value, folder: &Path) -> Result<Value> {

@@ -2,6 +2,7 @@
 
 mod change;
 mod moves;
+mod replace;
 mod restore;
 mod show;
 
@@ -26,7 +27,7 @@ Tasks (all but the first work while a program runs, if it has opened the store w
              spanlog disks remove /mnt/d1/log --root /data/log --apply
   lose       spanlog disks remove /mnt/d2/log --root /data/log           # shows what is lost
              spanlog disks remove /mnt/d2/log --root /data/log --apply   # gives it up
-  replace    drain or lose the old disk as above, mount the new one, and add it
+  replace    spanlog disks replace /mnt/d2/log /mnt/d4/log --backup /backup/log --root /data/log
   back up    spanlog copy /backup/log --root /data/log          # repeat it to update the backup
   restore    spanlog disks restore /backup/log --root /data/log
 
@@ -79,7 +80,9 @@ enum Change {
     Drain(moves::DrainArgs),
     /// Remove a directory that is drained, or give up one that is lost
     Remove(change::RemoveArgs),
-    /// Put the messages of a lost disk back from a backup
+    /// Put a new disk in the place of one that is failing or dead
+    Replace(replace::ReplaceArgs),
+    /// Heal damaged, offline and lost messages from a backup
     Restore(restore::RestoreArgs),
     /// Change how a directory is used
     Role(change::RoleArgs),
@@ -93,6 +96,7 @@ pub fn run(args: &DisksArgs, output: &mut Output) -> Outcome<()> {
         Some(Change::Rebalance(apply)) => moves::rebalance(*apply, target, output),
         Some(Change::Drain(drain)) => moves::drain(drain, target, output),
         Some(Change::Remove(remove)) => change::remove(remove, target, args.timeout, output),
+        Some(Change::Replace(replace)) => replace::run(replace, target, output),
         Some(Change::Restore(restore)) => restore::run(restore, target, output),
         Some(Change::Role(role)) => change::role(role, target, output),
         None => show::run(&Watchdog::new(target, args.timeout).look(), output),

@@ -238,7 +238,9 @@ impl Health {
             } else if directory.still_needed.is_some() {
                 self.advise("keep it: it may have the only file of an offline segment", "");
             } else {
-                self.advise("if it is gone for good, see what is lost", &remove);
+                let replace = format!("disks replace {path} NEW --backup BACKUP");
+                self.advise("if it is gone for good, replace it", &replace);
+                self.advise("without a backup, see what is lost", &remove);
             }
         } else if directory.role == Role::Draining
             && directory.segments == 0
@@ -272,6 +274,7 @@ impl Health {
             let detail = format!("{ranges}, the first at {}: {}", first.range.start, first.reason);
             self.add(Kind::Damaged, format!("{name} has damaged records"), detail);
             self.advise("look for more", "verify");
+            self.advise("heal them from a backup", "disks restore BACKUP");
             self.advise("if its disk has bad sectors, move the other records", &drain);
             self.advise("to give the damaged ones up, stop the program", "repair");
         }
@@ -299,6 +302,7 @@ impl Health {
             self.add(Kind::Loss, "messages are missing", detail);
             // Otherwise the remedies of the offline directory apply.
             if inspection.directories.iter().all(|directory| directory.offline.is_none()) {
+                self.advise("get them back from a backup", "disks restore BACKUP");
                 self.advise(
                     "put the files of their segments back, or see how to go without",
                     "repair",

@@ -236,6 +236,7 @@ impl Fault {
 struct Plan {
     faults: Vec<Fault>,
     fired: Vec<Operation>,
+    read_bytes: u64,
     counts: [u64; Operation::ALL.len()],
     silent_fault: Option<SilentFault>,
     sparse: bool,
@@ -407,6 +408,12 @@ impl FaultDisk {
     /// Sets whether blocks cannot be reserved, as on ext2.
     pub fn set_sparse(&self, sparse: bool) {
         self.plan().sparse = sparse;
+    }
+
+    /// Returns the number of bytes that were read from open files, other than through mappings.
+    #[must_use]
+    pub fn read_bytes(&self) -> u64 {
+        self.plan().read_bytes
     }
 
     /// Replaces the limits of the inner disk.
@@ -817,6 +824,7 @@ impl File for FaultFile {
 
     fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
         self.enter(Operation::ReadAt)?;
+        self.disk.plan().read_bytes += bytes.len() as u64;
         if let Some((path, sector)) = &self.disk.plan().conditions.bad_sector
             && *path == self.path()
             && at < sector + SECTOR_BYTES

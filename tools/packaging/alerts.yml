@@ -67,7 +67,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Messages of the store on {{ $labels.instance }} cannot be read
-          description: Mount their disk again, or give them up with `spanlog disks remove DIR --apply`.
+          description: Mount their disk again, or restore them with `spanlog disks replace`.
 
       - alert: SpanlogMessagesLost
         expr: spanlog_lost_messages > 0

@@ -99,12 +99,14 @@ impl Cause {
             }
             (ErrorKind::Corrupt, false) => Some(
                 "`spanlog verify` lists the damage, `spanlog read --skip-damaged` reads all \
-                 intact messages, `spanlog repair` repairs the store",
+                 intact messages, `spanlog disks restore BACKUP` heals records, and \
+                 `spanlog repair` repairs the store without them",
             ),
             (ErrorKind::Offline, false) => Some(
                 "`spanlog disks` shows what is missing. If it is a directory, --allow-offline \
-                 reads up to the missing messages, and `spanlog disks remove DIR --apply` gives \
-                 it up, after which reads skip them",
+                 reads up to the missing messages, `spanlog disks replace` restores them from a \
+                 backup, and `spanlog disks remove DIR --apply` gives it up, \
+                 after which reads skip them",
             ),
             (ErrorKind::NotLeader, false) => {
                 Some("`spanlog replication` shows the leader; run the command there")

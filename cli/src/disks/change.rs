@@ -18,7 +18,7 @@ use crate::losses;
 use crate::opening::Open;
 use crate::output::{Output, counted};
 use crate::plan::Apply;
-use crate::status::{Reports, TimeoutArgs, Watchdog};
+use crate::status::{TimeoutArgs, Watchdog};
 
 const ADD_HELP: &str = "\
 Examples:
@@ -28,7 +28,7 @@ Examples:
 Mount the disk first. The directory is created if necessary, and receives new segments at once.
 `spanlog disks rebalance` moves existing segments to it.
 
-To replace a lost disk with one at the same path, first run `spanlog disks remove DIR --apply`.";
+For a disk that takes the place of another one, use `spanlog disks replace`.";
 
 const REMOVE_HELP: &str = "\
 Examples:
@@ -39,8 +39,8 @@ A directory that is online must be empty: run `spanlog disks drain` first. After
 be unmounted.
 
 Removing a directory that is offline gives up its messages: consumers skip them, and their offsets
-are never reused. If the disk still works, mount it again instead. `spanlog disks restore` gets
-messages back from a backup.
+are never reused. If the disk still works, mount it again instead. With a backup, use
+`spanlog disks replace`, which restores the messages first.
 
 In JSON the output is one object: directory, abandoned, losses, root, applied.";
 
@@ -94,12 +94,13 @@ pub struct RoleArgs {
 pub fn add(args: &AddArgs, target: Target, output: &mut Output) -> Outcome<()> {
     let options = DirectoryOptions::parse(&args.new_directory, target.options.thresholds)?;
     let path = absolute(&options.path)?;
-    let remove = command_line(&format!("disks remove {}", quoted(&path)), &target.root);
+    let replace = format!("disks replace {0} {0} --backup BACKUP", quoted(&path));
+    let replace = command_line(&replace, &target.root);
     let next = command_line("disks rebalance", &target.root);
     let rows = change(target, output, |store| {
         if store.disks()?.iter().any(|row| row.path == path && row.offline.is_some()) {
             let text =
-                format!("an offline directory has this path; to replace it, first run `{remove}`");
+                format!("an offline directory has this path; to replace it, run `{replace}`");
             return Err(Error::new(ErrorKind::Invalid, text));
         }
         directory::grant(store.root(), std::slice::from_ref(&options))?;
@@ -167,7 +168,8 @@ pub fn remove(
     if gives_up && row.is_readable {
         log::warn!("the directory can still be read: `{drain}` loses nothing");
     }
-    let mut lost = if gives_up { possible_losses(&reports, row) } else { Vec::new() };
+    let mut lost =
+        if gives_up { possible_losses(reports.inspection.losses.clone(), row) } else { Vec::new() };
     if !output.is_json() {
         print_losses(&lost, output)?;
         output.flush()?;
@@ -200,18 +202,19 @@ pub fn remove(
 }
 
 /// Returns the messages that may be in an offline directory.
-fn possible_losses(reports: &Reports, row: &DirectoryReport) -> Vec<Loss> {
-    let mut losses = reports.inspection.losses.clone();
+pub fn possible_losses(mut losses: Vec<Loss>, row: &DirectoryReport) -> Vec<Loss> {
     let may_be_here = |loss: &Loss| loss.directory.as_ref().is_none_or(|path| *path == row.path);
     losses.retain(|loss| loss.is_offline && may_be_here(loss));
     losses
 }
 
-fn absolute(path: &Path) -> Outcome<PathBuf> {
+/// Resolves a path here, since the owner of a shared store may have another working directory.
+pub fn absolute(path: &Path) -> Outcome<PathBuf> {
     path::absolute(path).map_err(|error| Failure::file("resolve the path", path, &error))
 }
 
-fn find<'a>(rows: &'a [DirectoryReport], path: &Path) -> Outcome<&'a DirectoryReport> {
+/// Returns the directory at `path`.
+pub fn find<'a>(rows: &'a [DirectoryReport], path: &Path) -> Outcome<&'a DirectoryReport> {
     let at = |path: &Path| rows.iter().find(|row| row.path == path);
     // Resolving links comes second, because it hangs if the disk does.
     let found = at(path).or_else(|| at(&path.canonicalize().ok()?));

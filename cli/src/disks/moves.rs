@@ -58,7 +58,7 @@ pub struct DrainArgs {
 
 /// What the store has moved during a command.
 #[derive(Clone, Copy, Debug, Default)]
-struct Moved {
+pub struct Moved {
     segments: u64,
     bytes: u64,
 }
@@ -75,7 +75,8 @@ pub fn drain(args: &DrainArgs, target: Target, output: &mut Output) -> Outcome<(
     let path = std::path::absolute(&args.path)
         .map_err(|error| Failure::other("find the directory", &error))?;
     let store = target.open_existing(output)?;
-    let moved = run_and_close(&store, "draining", output, |store| store.drain(&path))?;
+    let moved = run_moves(&store, "draining", output, |store| store.drain(&path))?;
+    store.close()?;
     if output.is_json() {
         return output.object(&json!({
             "directory": path.to_string_lossy(),
@@ -103,7 +104,8 @@ pub fn rebalance(apply: Apply, target: Target, output: &mut Output) -> Outcome<(
     }
     let mut moved = Moved::default();
     let text = if apply.is_given {
-        moved = run_and_close(&store, "rebalancing", output, Store::rebalance)?;
+        moved = run_moves(&store, "rebalancing", output, Store::rebalance)?;
+        store.close()?;
         moved.text()
     } else {
         let bytes = HumanBytes(moves.iter().map(|planned| planned.len_bytes).sum());
@@ -143,8 +145,8 @@ fn print_plan(moves: &[Move], output: &mut Output) -> Outcome<()> {
     table.write(output)
 }
 
-/// Calls `work` and shows its progress. Closes the store afterwards, or at a signal.
-fn run_and_close(
+/// Calls `work` and shows its progress. Closes the store at a signal.
+pub fn run_moves(
     store: &Store,
     text: &str,
     output: &Output,
@@ -159,7 +161,6 @@ fn run_and_close(
     };
     long_call::run(store, text, output, measure, work)?;
     let after = store.moves()?;
-    store.close()?;
     Ok(Moved {
         segments: after.moved_segments.saturating_sub(before.moved_segments),
         bytes: after.moved_bytes.saturating_sub(before.moved_bytes),

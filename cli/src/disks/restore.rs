@@ -1,10 +1,10 @@
-//! `spanlog disks restore`: puts the messages of a lost disk back from a backup.
+//! `spanlog disks restore`: heals damaged, offline and lost messages from a backup.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::HumanBytes;
-use spanlog::report::Restoration;
+use spanlog::report::{Damaged, Restoration};
 use spanlog::{Error, ErrorKind, Store};
 use spanlog_args::failure::{Failure, Outcome};
 use spanlog_args::store::Target;
@@ -16,9 +16,10 @@ use crate::output::{Output, counted};
 
 const AFTER_HELP: &str = "\
 Examples:
-  spanlog disks remove /mnt/d2/log --root /data/log --apply     # first give up the lost disk
-  spanlog disks add /mnt/d2/log --root /data/log                # optional: its replacement
   spanlog disks restore --root /data/log /backup/log
+
+This heals what `spanlog disks` reports as damaged, offline or lost. No disk has to be removed
+first; `spanlog disks replace` does both. A full store deletes its oldest segments for newer ones.
 
 The backup is a store made by `spanlog copy`, a follower, or a directory with copies of the segment
 files, such as the old disk itself. It is only read. The messages return to their queue offsets and
@@ -27,11 +28,11 @@ positions, in any directories that have room. Cursors that had to skip them deli
 A program that has opened the store with `shared` continues to append and read. The command can be
 stopped or killed at any time, and repeated, also with another backup.
 
-Exit code: 0 if no message is missing afterwards. Otherwise the command lists what is, and exits
-with 6 if the backup lacks it, or with 7 if its directory is offline and has not been removed. A
-backup of another store is refused with 8.
+Exit code: 0 if nothing is missing or damaged afterwards. Otherwise the command lists what is, and
+exits with 7 if it is offline, 6 if it is lost, or 11 if it is damaged. A backup of another store
+is refused with 8.
 
-In JSON the output is one object: messages, segments, bytes, missing.";
+In JSON the output is one object: messages, segments, bytes, missing, damaged.";
 
 /// The arguments of `spanlog disks restore`.
 #[derive(Args, Debug)]
@@ -41,39 +42,53 @@ pub struct RestoreArgs {
     backup: PathBuf,
 }
 
-/// Runs `spanlog disks restore`. Fails if messages are still missing.
-pub fn run(args: &RestoreArgs, mut target: Target, output: &mut Output) -> Outcome<()> {
-    let backup = &args.backup;
+/// Runs `spanlog disks restore`. Fails if messages are still missing or damaged.
+pub fn run(args: &RestoreArgs, target: Target, output: &mut Output) -> Outcome<()> {
+    let store = open(target, output)?;
+    let restored = restore(&store, &args.backup, output)?;
+    store.close()?;
+    if output.is_json() {
+        output.object(&restored)?;
+    } else {
+        print(&restored, output)?;
+    }
+    output.flush()?;
+    check_complete(&restored)
+}
+
+/// Opens a store that may lack disks, and lets programs use it meanwhile.
+pub fn open(mut target: Target, output: &Output) -> Outcome<Store> {
     target.options.allow_offline = true;
     target.options.shared = true;
-    let store = target.open_existing(output)?;
-    let lost_bytes = |store: &Store| {
-        let losses = store.losses()?.into_iter().filter(|loss| !loss.is_offline);
-        spanlog::Result::Ok(losses.map(|loss| loss.bytes).sum::<u64>())
-    };
-    let total = lost_bytes(&store)?;
-    let measure = || lost_bytes(&store).map(|left| (total.saturating_sub(left), total));
-    let restored =
-        long_call::run(&store, "restoring", output, measure, |store| store.restore(backup))?;
-    store.close()?;
-    print(&restored, output)?;
+    target.open_existing(output)
+}
+
+/// Restores, and shows the progress.
+pub fn restore(store: &Store, backup: &Path, output: &Output) -> Outcome<Restoration> {
+    let missing_bytes =
+        || spanlog::Result::Ok(store.losses()?.iter().map(|loss| loss.bytes).sum::<u64>());
+    let total = missing_bytes()?;
+    let measure = || missing_bytes().map(|left| (total.saturating_sub(left), total));
+    long_call::run(store, "restoring", output, measure, |store| store.restore(backup))
+}
+
+/// Fails if messages are still missing or damaged.
+pub fn check_complete(restored: &Restoration) -> Outcome<()> {
     let (kind, text) = match restored.missing.as_slice() {
-        [] => return Ok(()),
+        [] if restored.damaged.is_empty() => return Ok(()),
+        [] => (ErrorKind::Corrupt, "records are still damaged; another backup may have them"),
         missing if missing.iter().any(|loss| loss.is_offline) => (
             ErrorKind::Offline,
-            "messages are offline: mount their disk, or give it up with `spanlog disks remove DIR \
-             --apply` and restore again",
+            "segments are offline of which the backup has at most a part: mount their disk, or \
+             give it up with `spanlog disks remove DIR --apply` and restore again",
         ),
-        _ => (ErrorKind::Gone, "the backup lacks the messages above; another backup may have them"),
+        _ => (ErrorKind::Gone, "the messages above are lost; another backup may have them"),
     };
     Err(Failure::from(Error::new(kind, text)).without_hint())
 }
 
-fn print(restored: &Restoration, output: &mut Output) -> Outcome<()> {
-    if output.is_json() {
-        output.object(restored)?;
-        return output.flush();
-    }
+/// Prints the result as text.
+pub fn print(restored: &Restoration, output: &mut Output) -> Outcome<()> {
     let missing: u64 = restored.missing.iter().map(|loss| loss.messages).sum();
     output.line(format_args!(
         "restored {} in {} ({}); still missing: {}",
@@ -85,5 +100,12 @@ fn print(restored: &Restoration, output: &mut Output) -> Outcome<()> {
     if missing > 0 {
         losses::table(&restored.missing).write(output)?;
     }
-    output.flush()
+    for Damaged { range, path, reason, .. } in &restored.damaged {
+        let path = path.display();
+        output.line(format_args!(
+            "still damaged: {}..{} in {path}: {reason}",
+            range.start, range.end
+        ))?;
+    }
+    Ok(())
 }

@@ -379,7 +379,8 @@ fn restore_puts_a_lost_disk_back_and_fails_while_messages_are_missing() {
     let before = bodies(&cli, "store");
     cli.run("copy @/backup").text();
     fs::remove_dir_all(cli.path("b")).unwrap();
-    assert_ne!(cli.run("disks restore @/backup").code, 0, "the directory was not removed yet");
+    cli.run("init --root @/empty --segment-size 64KiB").text_with_warnings();
+    assert_eq!(cli.run("disks restore @/empty").code, 7);
     cli.run("disks remove @/b --apply").text_with_warnings();
     let copied = cli.run("copy --root @/backup @/store");
     assert!(
@@ -392,4 +393,24 @@ fn restore_puts_a_lost_disk_back_and_fails_while_messages_are_missing() {
     assert_eq!(restored["missing"], json!([]));
     assert!(bodies(&cli, "store") == before);
     assert!(cli.run("verify").text().starts_with("no problems found"));
+}
+
+#[test]
+fn replace_gives_no_message_up_unless_it_is_told_to() {
+    let cli = Cli::filled(2000);
+    let before = bodies(&cli, "store");
+    cli.run("disks replace @/a @/c").text_with_warnings();
+    cli.run("copy @/backup").text();
+    for (old, new) in [("b", "d"), ("c", "c")] {
+        fs::remove_dir_all(cli.path(old)).unwrap();
+        let replace = format!("disks replace @/{old} @/{new}");
+        assert_eq!(cli.run(&replace).code, 7);
+        let result = cli.run(&format!("{replace} --backup @/backup --json")).object_with_warnings();
+        assert_eq!(result["restored"]["missing"], json!([]));
+        assert!(bodies(&cli, "store") == before);
+        assert!(cli.run("verify").text().starts_with("no problems found"));
+    }
+    fs::remove_dir_all(cli.path("d")).unwrap();
+    assert_eq!(cli.run("disks replace @/d @/e --accept-loss").code, 6);
+    cli.run("disks restore @/backup").text_with_warnings();
 }

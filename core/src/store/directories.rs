@@ -8,7 +8,8 @@ use spanlog_engine::directory::retention::Usage;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::missing::Restoration;
 use spanlog_engine::log::LogState;
-use spanlog_engine::maintenance::loss::{abandon_missing, remove_directory, restore_backup};
+use spanlog_engine::maintenance::heal::{heal_from_old_files, restore_backup};
+use spanlog_engine::maintenance::loss::{abandon_missing, remove_directory};
 use spanlog_engine::options::{DirectoryOptions, Role};
 
 use crate::store::LocalStore;
@@ -67,6 +68,11 @@ impl LocalStore {
         if was_waiting && !self.engine.log().status().is(LogState::EndMissing) {
             self.parking.restart();
         }
+        if outcome.is_ok()
+            && let Err(error) = heal_from_old_files(&self.engine)
+        {
+            log::warn!("cannot use the old files of lost segments yet: {error}");
+        }
         // Segments may have waited for their old files in this directory to be deleted.
         self.mover.finish_moves_now();
         self.mover.replan();
@@ -81,13 +87,14 @@ impl LocalStore {
 
     pub(crate) fn restore(&self, backup: &Path) -> Result<Restoration> {
         self.engine.check_writable()?;
-        let before = self.losses()?;
-        let outcome = restore_backup(&self.engine, backup);
+        let mut before = self.losses()?;
+        before.retain(|loss| !loss.is_offline);
+        let outcome = restore_backup(&self.engine, backup, &self.cleaner);
         // Also after an error, which may follow some restored segments.
         self.cursors.wake_all();
         let restored = outcome?;
         // What is still missing may have ended a parked message, which must not be published twice.
-        if restored.missing.is_empty() {
+        if restored.missing.is_empty() && restored.damaged.is_empty() {
             self.parking.find_restored(&before)?;
         }
         Ok(restored)

@@ -1,37 +1,30 @@
 //! The life cycle of a lost disk: it is abandoned while the store runs, consumers learn what they
 //! miss, and the backup restores it, despite crashes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
-use spanlog::report::{Loss, LostMessages};
-use spanlog::{CursorOptions, ErrorKind, QueueOffset, Store};
+use spanlog::{CursorOptions, Store};
 
 use super::Guarantee::{Backup, Damage, Jobs, Liveness};
-use super::guarantees::{Checked, Stop, ensure};
+use super::guarantees::{Checked, ensure};
 use super::maintenance::{BACKUP_ROOT, back_up, check_sound, verify};
 use super::model::{JOBS, State};
 use super::overlap::Other;
 use super::view::{LIMITS, View};
-use super::world::{World, describe};
-use super::{operations, overlap};
+use super::world::World;
+use super::{healing, operations, overlap};
 use crate::small_store::files;
 
 /// A cursor that exists only during the operation.
 pub const AUDITOR: &str = "auditor";
 
-/// The topic of the changes of cursors and state.
-const JOURNAL_TOPIC: &str = "rmq_sys_journal";
-
 /// Messages by the number of their queue in the model, and by offset.
 type Messages = BTreeSet<(usize, u64)>;
-
-/// The first offset of each queue, by topic and number.
-type Starts = BTreeMap<(String, u32), QueueOffset>;
 
 /// Destroys the disk of a directory, abandons it, replaces it, and restores its messages.
 pub fn lose_and_restore(world: &mut World) -> Checked {
@@ -59,10 +52,13 @@ pub fn lose_and_restore(world: &mut World) -> Checked {
 
 fn run(world: &mut World) -> Checked {
     let before = readable(world, world.owner())?;
-    let starts = queue_starts(world.owner())?;
     world.held.clear();
     world.snapshot = None;
     world.checkpoint = None;
+    if world.rng.u32(..3) == 0 {
+        healing::damage_and_heal(world)?;
+        return check_healed(world, &before);
+    }
     abandon(world)?;
     let left = readable(world, world.owner())?;
     let lost: Messages = before.difference(&left).copied().collect();
@@ -72,19 +68,7 @@ fn run(world: &mut World) -> Checked {
     let lost: Messages = lost.into_iter().filter(is_job).collect();
     let is_told = lost.is_subset(&missed) && missed.is_disjoint(&delivered);
     ensure!(Jobs, is_told, "{lost:?} are lost, but a cursor has missed {missed:?}");
-    match restore(world, &starts) {
-        // Nothing can show that the backup belongs to a store without any message.
-        Err(Stop::Failed(error))
-            if error.kind() == ErrorKind::Foreign
-                && before.is_empty()
-                && world.model.has_unused_offsets() =>
-        {
-            return Err(Stop::KnownFault("restore-misses-unused-offsets"));
-        }
-        outcome => outcome?,
-    }
-    let after = readable(world, world.owner())?;
-    ensure!(Backup, before.is_subset(&after), "{before:?} became {after:?} after a restore");
+    restore(world)?;
     let (mut delivered, _) = audit(world)?;
     world.update_deadlines();
     // The cursor has no dead letters, so it drops the jobs whose time to live has ended.
@@ -92,6 +76,13 @@ fn run(world: &mut World) -> Checked {
     delivered.extend(late.filter_map(|sent| Some((sent.queue, sent.place(0)?.offset))));
     ensure!(Jobs, lost.is_subset(&delivered), "{lost:?} were restored, {delivered:?} delivered");
     world.owner().delete_cursor(JOBS, AUDITOR)?;
+    check_healed(world, &before)
+}
+
+/// Checks that the store has all messages that it had `before`, and no damage.
+fn check_healed(world: &mut World, before: &Messages) -> Checked {
+    let after = readable(world, world.owner())?;
+    ensure!(Backup, before.is_subset(&after), "{before:?} became {after:?} after a restore");
     world.close()?;
     let verification = verify(&world.healthy_disk(), &world.clock, &world.root, None)?;
     check_sound(world, &verification)?;
@@ -103,17 +94,22 @@ fn abandon(world: &mut World) -> Checked {
     let dir = world.dirs[world.rng.usize(..world.dirs.len())].clone();
     let is_running = world.rng.bool();
     world.note(format!("  {} is lost, while the store runs: {is_running}", dir.display()));
+    let end = world.owner().watermarks()?.appended.get();
+    let heals_first = world.rng.u32(..3) == 0;
     world.close()?;
     if !is_running {
         world.erase(&dir);
     }
-    if world.rng.clone().bool() {
+    if !heals_first && world.rng.clone().bool() {
         // The log then cannot continue before the directory is abandoned.
         world.mem.lose(&world.root.join("checkpoint"));
     }
     world.spawn(world.options.clone().allow_offline(true))?;
     if is_running {
         world.erase(&dir);
+    }
+    if heals_first {
+        healing::heal_offline(world, &dir, end)?;
     }
     if world.options.shared {
         world.spawn(world.options.clone().allow_offline(true))?;
@@ -125,48 +121,16 @@ fn abandon(world: &mut World) -> Checked {
     Ok(())
 }
 
-/// Restores the store. The first attempts may end in a crash. `starts` are those before the loss.
-fn restore(world: &mut World, starts: &Starts) -> Checked {
-    while world.rng.bool() {
-        let nth = world.rng.u64(1..150);
-        world.processes[0].disk.fail_from(nth);
-        let outcome = world.owner().restore(BACKUP_ROOT).map(drop);
-        world.note(format!("  a restore ends at call {nth}: {}", describe(&outcome)));
-        let loses_power = world.rng.bool();
-        world.crash(loses_power);
-        world.spawn(world.options.clone())?;
-    }
+/// Restores the store. The first attempts may end in a crash.
+fn restore(world: &mut World) -> Checked {
+    healing::crash_in_restores(world, &|_| {})?;
     let store = world.owner().clone();
     let other: Option<Other<'_>> = if world.rng.bool() { Some(&mut append_and_run) } else { None };
     let work = || store.restore(BACKUP_ROOT);
     let restored = overlap::interrupting(world, Path::new(BACKUP_ROOT), other, work)??;
-    // The caller checks that every message is back.
-    let is_deleted =
-        |loss: &Loss| loss.messages > 0 && loss.queues.iter().all(|row| were_deleted(starts, row));
-    let is_unused = world.model.has_unused_offsets() || restored.missing.iter().all(is_deleted);
-    if !restored.missing.is_empty() && is_unused {
-        world.excuse("restore-misses-unused-offsets");
-        return Ok(());
-    }
     let is_complete = restored.missing.is_empty();
     ensure!(Backup, is_complete, "a complete backup results in {restored:?}");
     Ok(())
-}
-
-/// Returns true if retention has deleted the messages at all offsets of `row`.
-fn were_deleted(starts: &Starts, row: &LostMessages) -> bool {
-    starts.get(&(row.topic.clone(), row.queue)).is_some_and(|start| row.offsets.end <= *start)
-}
-
-fn queue_starts(store: &Store) -> Checked<Starts> {
-    let mut starts = Starts::new();
-    for queue in store.inspect()?.queues {
-        starts.insert((queue.topic, queue.queue), queue.bounds.min);
-    }
-    // The report omits this queue.
-    let journal = store.bounds(JOURNAL_TOPIC, 0)?.unwrap_or_default();
-    starts.insert((JOURNAL_TOPIC.to_owned(), 0), journal.min);
-    Ok(starts)
 }
 
 fn append_and_run(world: &mut World) -> Checked {

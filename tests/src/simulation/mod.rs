@@ -27,6 +27,7 @@ mod damage;
 mod deletion;
 mod faults;
 mod guarantees;
+mod healing;
 mod health;
 mod ids;
 mod jobs;

@@ -257,8 +257,9 @@ fn a_reader_in_another_process_follows_the_death_and_the_return() {
 fn an_abandoned_prefix_is_reported_and_a_backup_restores_it() {
     for rebuilds_queues in [false, true] {
         let (machine, mut store) = running(one_segment());
+        let options = bare_options().segment_size(one_segment().segment_size);
         let backup =
-            Store::open_on(machine.mem.clone(), fixed_clock(), "/backup", bare_options()).unwrap();
+            Store::open_on(machine.mem.clone(), fixed_clock(), "/backup", options).unwrap();
         let mut copy = StoreCopy::new(&store, &backup).unwrap();
         while copy.step().unwrap().is_some() {}
         backup.close().unwrap();

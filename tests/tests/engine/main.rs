@@ -19,6 +19,7 @@ mod frozen_disks;
 mod full_disks;
 mod golden;
 mod handles;
+mod healing;
 mod health;
 mod ids;
 mod journal_damage;

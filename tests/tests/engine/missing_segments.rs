@@ -304,7 +304,7 @@ fn a_log_may_end_in_an_abandoned_range() {
 
 /// Returns the disk of a store that was closed or killed after `count` messages, and the directory
 /// to which its first segment has moved after three of them. The old file is still in `/d0`.
-pub fn with_stale_file(count: u32, is_closed: bool) -> (Arc<MemDisk>, PathBuf) {
+fn with_stale_file(count: u32, is_closed: bool) -> (Arc<MemDisk>, PathBuf) {
     let mem = Arc::new(MemDisk::new());
     let disk = Arc::new(FaultDisk::new(mem.clone()));
     let store = open(&disk, options()).unwrap();
@@ -342,6 +342,7 @@ fn a_failed_file_whose_copy_is_lost_does_not_end_the_log() {
         let store = open(&disk, bare_options().allow_offline(true)).unwrap();
         assert_eq!(store.remove_directory("/d0").unwrap_err().kind(), ErrorKind::Invalid);
         store.remove_directory(&copy_dir).unwrap();
+        assert!(survivors(&store).numbers.starts_with(&[0, 1, 2]), "the old file has them");
         append(&store, MESSAGES..MESSAGES + 3);
         store.close().unwrap();
         let store = open(&disk, bare_options()).unwrap();

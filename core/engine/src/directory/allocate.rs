@@ -320,7 +320,7 @@ impl Allocator {
     }
 
     /// Returns the directories that can take the segment at `base`, in order of preference.
-    fn candidates(&self, base: Position, limit: Limit) -> Vec<Directory> {
+    pub(crate) fn candidates(&self, base: Position, limit: Limit) -> Vec<Directory> {
         self.candidates_except(base, limit, &[])
     }
 

@@ -10,11 +10,11 @@ use crate::files::segment::name::parse_saved_name;
 
 /// A file in `.spanlog/saved`, or a segment file that was set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct SavedFile {
-    pub(super) path: PathBuf,
-    pub(super) position: Position,
+pub(crate) struct SavedFile {
+    pub(crate) path: PathBuf,
+    pub(crate) position: Position,
     /// The space that it takes.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 /// Moves a file durably out of its segment directory, to one of [`aside_dirs`], and returns its new
@@ -56,7 +56,7 @@ pub fn aside_dirs(dir: &Path) -> [PathBuf; 2] {
 }
 
 /// Returns the files that were set aside from the segment directory `dir`.
-pub(super) fn list_aside(disk: &dyn Disk, dir: &Path) -> Result<Vec<SavedFile>> {
+pub(crate) fn list_aside(disk: &dyn Disk, dir: &Path) -> Result<Vec<SavedFile>> {
     let [beside, inside] = aside_dirs(dir);
     let mut files = list_saved(disk, &beside, 1)?;
     files.extend(list_saved(disk, &inside, 2)?);

@@ -76,6 +76,7 @@ pub use space::{Shortage, SpaceSignal};
 pub use watermarks::SavedWatermarks;
 
 pub(crate) use allocate::Limit;
+pub(crate) use aside::list_aside;
 pub(crate) use change::ChangeGuard;
 pub(crate) use cut::{apply_cuts, cut_missing, drop_applied_cuts, drop_outdated_cuts};
 pub(crate) use directories::queue_file_len_for;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::base::sync::MutexGuard;
-use crate::directory::{check_present, misleading_file};
+use crate::directory::{ChangeGuard, check_present, misleading_file};
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, write_metadata};
 use crate::error::{Error, ErrorKind, Result};
@@ -23,12 +23,6 @@ use crate::log::{LogState, end_incomplete_segment, renew_placeholder};
 pub(crate) struct OffsetSet(BTreeMap<QueueName, BTreeMap<u64, u64>>);
 
 impl OffsetSet {
-    /// Returns true if the set has this offset of a queue.
-    pub(crate) fn contains(&self, topic: &str, queue: u32, offset: u64) -> bool {
-        let Some(runs) = self.0.get(&(topic.to_owned(), queue)) else { return false };
-        runs.range(..=offset).next_back().is_some_and(|(_, &end)| offset < end)
-    }
-
     /// Adds the offsets of `range`, and removes those from it that the set had before.
     pub(crate) fn claim(&mut self, range: &mut MissingRange) {
         for (name, offsets) in std::mem::take(&mut range.runs) {
@@ -175,6 +169,27 @@ pub(crate) fn lost_gaps(engine: &Engine) -> Vec<Range<Position>> {
     without(&gaps, &without(&gaps, &lost))
 }
 
+/// Removes the segments that exist from the lost ranges. They would otherwise count as lost again
+/// while their disk is missing.
+pub(crate) fn forget_present(engine: &Engine, change: &ChangeGuard<'_>) -> Result<()> {
+    let before = engine.directories.registry().lost_positions();
+    let snapshot = engine.log.snapshot();
+    let mut present = Vec::new();
+    for segment in snapshot.segments() {
+        // The old file of a failover is only used as long as its copy is known to be lost.
+        if !engine.log.saved.has_failed(segment.directory(), segment.base()) {
+            present.push(segment.base()..segment.end());
+        }
+    }
+    let lost = without(&before, &without(&present, &snapshot.gaps()));
+    if lost == before {
+        return Ok(());
+    }
+    change.save_registry(|registry| {
+        registry.lost = lost.iter().map(|range| range.start.get()..range.end.get()).collect();
+    })
+}
+
 /// Returns the other ranges of the log without a segment.
 #[must_use]
 pub fn offline_gaps(engine: &Engine) -> Vec<Range<Position>> {
@@ -190,7 +205,7 @@ pub fn has_fillers_after(engine: &Engine, start: Position) -> bool {
 }
 
 /// Tells readers that a part of the log is back.
-pub(super) fn announce_return(engine: &Engine) {
+pub(crate) fn announce_return(engine: &Engine) {
     if offline_gaps(engine).is_empty() {
         engine.log.set_gaps_are_lost(true);
     }

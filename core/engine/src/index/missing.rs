@@ -15,6 +15,7 @@ use crate::base::report::optional_path_text;
 use crate::base::sync::Mutex;
 use crate::index::checkpoint::{MissingRange, QueueName};
 use crate::index::key_index::utc_text;
+use crate::log::Damaged;
 
 /// Queues that the text of a loss names.
 const NAMED_QUEUES: usize = 5;
@@ -69,13 +70,14 @@ pub struct LostMessages {
 pub struct Restoration {
     /// Number of messages that can be read again.
     pub messages: u64,
-    /// Number of restored segments.
+    /// Number of segments that were restored or healed.
     pub segments: u64,
-    /// Total length of these segments, in bytes.
+    /// Number of bytes of the log that were written again.
     pub bytes: u64,
-    /// What is still lost, because the backup lacks it, and what is offline. Empty if the log is
-    /// complete.
+    /// What is still lost or offline, because the backup lacks it.
     pub missing: Vec<Loss>,
+    /// The ranges that are still corrupt or unreadable, because the backup lacks them.
+    pub damaged: Vec<Damaged>,
 }
 
 impl Loss {

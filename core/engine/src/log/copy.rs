@@ -145,23 +145,33 @@ impl SegmentCopy {
         })
     }
 
-    /// Writes `bytes` at offset `at` of the target, flushes them and compares them with what the
-    /// device returns. Gives up if it hangs. Returns the number of bytes that had to be written.
+    /// Calls [`write_and_compare`] for the target.
     pub(super) fn write_and_compare(
         &self,
         directories: &Directories,
         at: u64,
         bytes: Vec<u8>,
     ) -> CopyResult<u64> {
-        let file = self.target.file().map_err(CopyError::Target)?;
-        let written = directories.drives().call(self.target.directory(), move || {
-            let written = write_used(file.as_ref(), at, &bytes)?;
-            compare_with_device(file.as_ref(), at, &bytes)?;
-            Ok(written)
-        });
-        let dir = self.target.path().parent().expect("a segment file is in a directory");
-        written.map_err(|error| CopyError::Target(error.at(dir)))
+        write_and_compare(directories, &self.target, at, bytes).map_err(CopyError::Target)
     }
+}
+
+/// Writes `bytes` at offset `at` of a new file, flushes them and compares them with what the device
+/// returns. Gives up if it hangs. Returns the number of bytes that had to be written.
+pub(crate) fn write_and_compare(
+    directories: &Directories,
+    target: &Segment,
+    at: u64,
+    bytes: Vec<u8>,
+) -> Result<u64> {
+    let file = target.file()?;
+    let written = directories.drives().call(target.directory(), move || {
+        let written = write_used(file.as_ref(), at, &bytes)?;
+        compare_with_device(file.as_ref(), at, &bytes)?;
+        Ok(written)
+    });
+    let dir = target.path().parent().expect("a segment file is in a directory");
+    written.map_err(|error| error.at(dir))
 }
 
 impl Log {

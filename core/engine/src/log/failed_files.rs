@@ -10,7 +10,7 @@ use crate::base::offsets::Position;
 use crate::directory::{Removal, SavedWatermarks};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::segment_name;
-use crate::files::segment::{PrefixState, Segment};
+use crate::files::segment::{Prefix, PrefixState, Segment};
 use crate::log::{Log, OldFile};
 
 /// What has kept [`clear`] from removing a mark.
@@ -98,6 +98,23 @@ pub(super) fn remove_later(log: &Log, failed: &Segment) {
 /// Copies the prefix of a segment from its `old` file, and deletes that. Returns false if the log
 /// no longer lacks it. Requires: the directories do not change meanwhile.
 pub(crate) fn complete_prefix(log: &Log, base: Position, old: &OldFile) -> Result<bool> {
+    let is_complete = fill_prefix(log, base, |segment, _| {
+        old.complete(&log.directories, segment)?;
+        log.left_behind.keep_only(&old.torn);
+        Ok(())
+    })?;
+    if let Some(file) = old.segment.as_ref().filter(|file| is_complete && file.is_writable()) {
+        remove(log, file);
+    }
+    Ok(is_complete)
+}
+
+/// Has `write` put its prefix into the segment at `base`, and returns true, if the log lacks that.
+pub(super) fn fill_prefix(
+    log: &Log,
+    base: Position,
+    write: impl FnOnce(&Arc<Segment>, &Prefix) -> Result<()>,
+) -> Result<bool> {
     // A failover can move a segment that is not finished.
     let is_finished = base + log.directories.segment_len() <= log.flushed();
     let _flusher = if is_finished { None } else { Some(log.flusher()) };
@@ -105,17 +122,14 @@ pub(crate) fn complete_prefix(log: &Log, base: Position, old: &OldFile) -> Resul
     let Some((segment, prefix)) = snapshot.find(base).zip(snapshot.prefix_at(base)) else {
         return Ok(false);
     };
-    old.complete(&log.directories, segment)?;
-    log.left_behind.keep_only(&old.torn);
+    write(segment, prefix)?;
+    segment.count_rewrite();
     log.segments.write().set_prefix(base, None);
     if let PrefixState::InOldFile(read) = &prefix.state {
         read.forward_to(segment, false);
     }
     if is_finished {
         segment.close_file();
-    }
-    if let Some(file) = old.segment.as_ref().filter(|file| file.is_writable()) {
-        remove(log, file);
     }
     Ok(true)
 }

@@ -20,6 +20,7 @@
 //! | `failover.rs`, `failed_files.rs`, `evacuate.rs` | moving a segment that is not finished |
 //! | `prefix.rs` | a copy that lacks what a dead disk has, and its completion |
 //! | `relocate.rs` | moving a finished one |
+//! | `healed.rs` | taking what the healer has found |
 //! | `replica/` | what a log needs that is copied to or from other nodes |
 
 mod admission;
@@ -36,6 +37,7 @@ mod failover;
 mod fill;
 mod flush;
 mod gaps;
+mod healed;
 mod left_behind;
 mod prefix;
 mod read;
@@ -74,15 +76,17 @@ pub use watermarks_file::WatermarksFile;
 pub(crate) use appender::Appender;
 pub(crate) use ceilings::{Ceiling, WrittenBy};
 pub(crate) use commit_log::Recovered;
-pub(crate) use copy::{CopyError, SegmentCopy};
+pub(crate) use copy::{CopyError, SegmentCopy, write_and_compare};
 pub(crate) use evacuate::leave_slow_disk;
 pub(crate) use failed_files::complete_prefix;
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
+pub(crate) use healed::{OldFiles, overwrite, replace_prefix, switch_to};
 pub(crate) use prefix::{OldFile, copy_prefix, renew_placeholder, write_placeholder};
 pub(crate) use recover::{lacks_only_head, may_lack_write};
-pub(crate) use relocate::{BadSectors, Relocation, finish_move, is_spoiled};
+pub(crate) use relocate::{BadSectors, Relocation, SPOILED_HEAD, finish_move, is_spoiled};
 pub(crate) use replica::{is_following, is_replicated};
 pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};
 pub(crate) use seal::seal;
+pub(crate) use sectors::Sectors;
 pub(crate) use tail::WritePath;
 pub(crate) use walk::Chunk;

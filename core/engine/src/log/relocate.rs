@@ -3,6 +3,7 @@
 //! `directory/moving.rs` describes how the copy replaces the old file. No step holds a lock of the
 //! log while it waits for a disk.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
@@ -28,7 +29,7 @@ const PATIENCE_MS: i64 = 3000;
 const BAD_SHARE: u64 = 8;
 
 /// Replaces the head of a record that lacks bytes in the copy. Its size is negative.
-const SPOILED_HEAD: [u8; HEAD_BYTES] = *b"\xff\xff\xff\xffLEFT";
+pub(crate) const SPOILED_HEAD: [u8; HEAD_BYTES] = *b"\xff\xff\xff\xffLEFT";
 
 /// What a move does about sectors that stay unreadable (decision 119).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +49,8 @@ pub(crate) struct Relocation {
     used_end: Position,
     /// The source, with the sectors that the copy lacks.
     sectors: Sectors,
+    /// The [`Segment::rewrites`] of the source when the copy began.
+    rewrites: u64,
     retries: u32,
     /// The steady time of the first of them.
     first_retry_ms: Option<i64>,
@@ -77,6 +80,7 @@ impl Relocation {
         let directories = Arc::clone(directories);
         Ok(Self {
             directories,
+            rewrites: copy.source.rewrites(),
             copy,
             used_end,
             sectors,
@@ -192,22 +196,19 @@ impl Relocation {
 
     /// Has the damage of the copy listed, and keeps the old file, which a tool may still rescue.
     fn leave_bad_sectors(&self, log: &Log) {
-        let source = Arc::clone(&self.copy.source);
+        let source = &self.copy.source;
         log.damage.doubt_all();
         for bad in &self.sectors.bad {
             log.damage.suspect(source.base() + bad.start..source.base() + bad.end);
         }
         let bytes = self.sectors.bad_bytes();
         log::warn!("{} has moved without {bytes} unreadable bytes", source.path().display());
-        let drives = self.directories.drives();
-        let disk = drives.disk_of(source.directory());
-        match drives.call(source.directory(), move || set_aside(disk.as_ref(), source.path())) {
-            Ok(path) => log::warn!("its old file is kept as {}", path.display()),
-            Err(error) => log::warn!("cannot keep its old file: {error}"),
+        if let Err(error) = keep_old_file(log, source.directory(), source.path()) {
+            log::warn!("cannot keep its old file: {error}");
         }
     }
 
-    /// Replaces the segment with its complete copy. Returns false if retention has deleted it
+    /// Replaces the segment with its complete copy. Returns false if it was deleted or healed
     /// meanwhile. Requires: no other thread moves segments.
     ///
     /// # Errors
@@ -216,16 +217,8 @@ impl Relocation {
         let SegmentCopy { source, target, .. } = &self.copy;
         assert!(self.is_complete(), "only a complete copy gets a name");
         assert!(source.end() <= log.flushed(), "failover moves segments that are not durable");
-        failed_files::clear(log, target).map_err(ClearError::into_error)?;
-        if let Err(error) = self.directories.drives().link_durably(target) {
-            self.directories.drives().remove_later(
-                target.directory(),
-                target.path(),
-                Removal::Incomplete,
-            );
-            return Err(error);
-        }
-        if !install_or_remove(log, target, source) {
+        let is_healed = source.is_moved() || source.rewrites() != self.rewrites;
+        if is_healed || !link_and_install(log, target, Some(source))? {
             return Ok(false);
         }
         if !self.sectors.bad.is_empty() {
@@ -269,20 +262,47 @@ pub(crate) fn finish_move(log: &Log, moved: &Arc<Segment>, source: Option<u64>) 
     let location = SegmentLocation { base, len: moved.len_bytes(), allocated, path, directory };
     let renamed = log.directories.segment(location);
     renamed.set_name_durable();
-    install_or_remove(log, &renamed, moved);
+    install_or_remove(log, &renamed, Some(moved));
+    Ok(())
+}
+
+/// Gives a complete copy its temporary name, and then calls [`install_or_remove`].
+pub(super) fn link_and_install(
+    log: &Log,
+    new: &Arc<Segment>,
+    old: Option<&Arc<Segment>>,
+) -> Result<bool> {
+    let drives = log.directories.drives();
+    failed_files::clear(log, new).map_err(ClearError::into_error)?;
+    if let Err(error) = drives.link_durably(new) {
+        drives.remove_later(new.directory(), new.path(), Removal::Incomplete);
+        return Err(error);
+    }
+    Ok(install_or_remove(log, new, old))
+}
+
+/// Sets a file of the directory `id` aside, where the healer still finds it.
+pub(super) fn keep_old_file(log: &Log, id: u64, path: &Path) -> Result<()> {
+    let drives = log.directories.drives();
+    let disk = drives.disk_of(id);
+    let path = path.to_owned();
+    let kept = drives.call(id, move || set_aside(disk.as_ref(), &path))?;
+    log::warn!("the old file of a segment is kept as {}", kept.display());
     Ok(())
 }
 
 /// Like [`Log::install`]. If retention has deleted `old`, deletes the file of `new` too.
-fn install_or_remove(log: &Log, new: &Arc<Segment>, old: &Arc<Segment>) -> bool {
-    if log.install(new, Some(old)) {
+fn install_or_remove(log: &Log, new: &Arc<Segment>, old: Option<&Arc<Segment>>) -> bool {
+    if log.install(new, old) {
         return true;
     }
-    if old.end() > log.start() {
+    if new.end() > log.start() {
         // The range was abandoned, and this may be the only file that is left of it.
         return false;
     }
-    old.set_deleted();
+    if let Some(old) = old {
+        old.set_deleted();
+    }
     log.directories.drives().remove_later(new.directory(), new.path(), Removal::Expired);
     if let Err(error) = log.remove_expired_files() {
         log::warn!("cannot remove the copy of a deleted segment yet: {error}");

@@ -17,15 +17,15 @@ pub(super) const MAX_LOCATED_BYTES: u64 = 4 << 20;
 
 /// The file of a segment. All ranges are offsets in it. No call waits for a disk that hangs.
 #[derive(Clone, Debug)]
-pub(super) struct Sectors {
+pub(crate) struct Sectors {
     directories: Arc<Directories>,
-    pub(super) segment: Arc<Segment>,
+    pub(crate) segment: Arc<Segment>,
     /// What could not be read, in order. It is not tried again.
-    pub(super) bad: Vec<Range<u64>>,
+    pub(crate) bad: Vec<Range<u64>>,
 }
 
 impl Sectors {
-    pub(super) fn new(directories: &Arc<Directories>, segment: &Arc<Segment>) -> Self {
+    pub(crate) fn new(directories: &Arc<Directories>, segment: &Arc<Segment>) -> Self {
         Self { directories: Arc::clone(directories), segment: Arc::clone(segment), bad: Vec::new() }
     }
 
@@ -33,7 +33,7 @@ impl Sectors {
         self.bad.iter().map(|range| range.end - range.start).sum()
     }
 
-    pub(super) fn has_bad(&self, range: &Range<u64>) -> bool {
+    pub(crate) fn has_bad(&self, range: &Range<u64>) -> bool {
         let at = self.bad.partition_point(|bad| bad.end <= range.start);
         self.bad.get(at).is_some_and(|bad| overlap(bad, range))
     }
@@ -42,7 +42,7 @@ impl Sectors {
     ///
     /// # Errors
     /// Those that are not about single sectors.
-    pub(super) fn read(&mut self, range: Range<u64>) -> Result<Vec<u8>> {
+    pub(crate) fn read(&mut self, range: Range<u64>) -> Result<Vec<u8>> {
         // The system reads whole pages.
         let start = range.start / PAGE_BYTES * PAGE_BYTES;
         let end = range.end.next_multiple_of(PAGE_BYTES).min(self.segment.len_bytes());

@@ -1,7 +1,8 @@
-//! Work on the files of an open store: deleting and moving segments, giving up and restoring those
-//! of a lost disk, truncating the log, and repairing index entries.
+//! Work on the files of an open store: deleting and moving segments, giving up those of a lost
+//! disk, healing, truncating the log, and repairing index entries.
 
 pub mod cleaner;
+pub mod heal;
 pub mod loss;
 pub mod mirror;
 pub mod mover;

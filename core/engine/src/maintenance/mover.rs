@@ -541,22 +541,18 @@ impl Mover {
         };
         if !relocation.is_complete() {
             work.relocation = Some(relocation);
-        } else if let Err(error) = self.complete_move(work, relocation, &planned) {
+        } else if let Err(error) = self.complete_move(relocation, &planned) {
             work.fail_target(id, error);
             return 0;
         }
         written
     }
 
-    fn complete_move(&self, work: &Work, relocation: Relocation, planned: &Move) -> Result<()> {
+    fn complete_move(&self, relocation: Relocation, planned: &Move) -> Result<()> {
         let engine = &self.engine;
         let copy = &relocation.copy;
         // The target must not be removed from the store between the check and the switch.
         let is_moved = engine.directories.exclusively(|_| match self.resolve(planned) {
-            // A restore has changed the bytes that were copied.
-            _ if work.lacks_prefix && engine.log.snapshot().prefix_at(planned.base).is_none() => {
-                Ok(false)
-            }
             Some((_, to)) if to.id == copy.target.directory() => relocation.finish(&engine.log),
             _ => Ok(false),
         })?;
@@ -578,8 +574,16 @@ impl Mover {
     fn finish_moves(&self) {
         let snapshot = self.engine.log.snapshot();
         for segment in self.finished(&snapshot).iter().filter(|segment| is_moving(segment.path())) {
-            if let Err(error) = finish_move(&self.engine.log, segment, None) {
+            // The healer may give the segment another file, which must not be deleted.
+            let Ok(_change) = self.engine.directories.begin_change() else { return };
+            if !segment.is_moved()
+                && let Err(error) = finish_move(&self.engine.log, segment, None)
+            {
                 log::debug!("cannot complete the move of a segment yet: {error}");
+                // All segments that were healed from that disk wait for it.
+                if !self.engine.directories.drives().offline().is_empty() {
+                    return;
+                }
             }
         }
     }

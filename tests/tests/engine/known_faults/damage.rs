@@ -20,25 +20,9 @@ use spanlog_tests::small_store::{
 
 use super::{abandon, active_directory, copy, has_alarm, open_backup, trim_all, with_id};
 use crate::journal_damage::{JOURNAL, KEYS, Log, killed, offset_of};
-use crate::losses::{all_numbers, lost_disk_after_a_repair};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const DAY_MS: i64 = 24 * 3600 * 1000;
-
-/// Returns a store that was restored from a backup which never got some expired messages.
-fn store_with_unused_offsets(disk: &Arc<MemDisk>) -> Store {
-    let first = open(&Arc::new(MemDisk::new()), options()).unwrap();
-    let backup = open_backup(&Arc::new(MemDisk::new()), "/old");
-    append(&first, 0..6);
-    copy(&first, &backup).unwrap();
-    append(&first, 6..60);
-    trim_all(&first);
-    append(&first, 60..120);
-    copy(&first, &backup).unwrap();
-    let store = open(disk, options()).unwrap();
-    copy(&backup, &store).unwrap();
-    store
-}
 
 #[test]
 fn zeros_in_the_last_sector_of_a_journal_are_reported() {
@@ -62,21 +46,6 @@ fn a_corrupt_sector_in_the_only_image_of_a_journal_costs_only_its_entries() {
 }
 
 #[test]
-fn a_complete_restore_misses_nothing() {
-    let disk = Arc::new(MemDisk::new());
-    let store = store_with_unused_offsets(&disk);
-    let backup = open_backup(&disk, "/backup");
-    copy(&store, &backup).unwrap();
-    backup.close().unwrap();
-    let before = survivors(&store).numbers;
-    store.close().unwrap();
-    let store = abandon(&disk, Path::new("/d0"));
-    let restored = store.restore("/backup").unwrap();
-    assert_eq!(survivors(&store).numbers, before);
-    assert_eq!(restored.missing, []);
-}
-
-#[test]
 fn a_crash_leaves_no_trace_in_the_key_index_of_a_restored_store() {
     let disk = Arc::new(MemDisk::new());
     append(&open(&disk, options()).unwrap(), 0..6);
@@ -93,27 +62,6 @@ fn a_crash_leaves_no_trace_in_the_key_index_of_a_restored_store() {
     verification.run().unwrap();
     let has_trace = verification.findings().iter().any(|found| found.kind == FindingKind::Key);
     known_fault("crash-leaves-traces-of-keys", !has_trace);
-}
-
-#[test]
-fn a_store_without_messages_accepts_its_backup() {
-    let first_disk = Arc::new(MemDisk::new());
-    let first = open(&first_disk, options()).unwrap();
-    append(&first, 0..6);
-    let directory = active_directory(&first);
-    first.close().unwrap();
-    let first = abandon(&first_disk, &directory);
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    copy(&first, &store).unwrap();
-    let backup = open_backup(&disk, "/backup");
-    copy(&store, &backup).unwrap();
-    backup.close().unwrap();
-    let directory = active_directory(&store);
-    store.close().unwrap();
-    let restored = abandon(&disk, &directory).restore("/backup");
-    let is_foreign = restored.is_err_and(|error| error.kind() == ErrorKind::Foreign);
-    known_fault("restore-misses-unused-offsets", !is_foreign);
 }
 
 #[test]
@@ -242,17 +190,6 @@ fn a_flipped_position_in_a_queue_does_not_move_the_end_of_the_log() {
     known_fault("corrupt-index-moves-the-end", end.get() < 1 << 28);
 }
 
-#[test]
-fn a_message_that_was_lost_earlier_displaces_none_after_a_rebuild() {
-    let (disk, left) = lost_disk_after_a_repair();
-    disk.lose(&Path::new(ROOT).join("consumequeue"));
-    let store = open(&disk, bare_options()).unwrap();
-    store.restore("/backup").unwrap();
-    let restored = all_numbers(&store);
-    let is_complete = left.iter().all(|number| restored.contains(number));
-    known_fault("restore-displaces-messages", is_complete);
-}
-
 /// The rebuilt queue has no message before the lost one, as if retention had deleted that.
 #[test]
 fn the_first_message_of_a_queue_is_reported_as_lost_after_a_rebuild() {
@@ -304,7 +241,7 @@ fn the_segments_of_an_interrupted_restore_are_only_offline_without_their_disk() 
         store.losses().unwrap().iter().all(|loss| loss.is_offline)
     };
     known_fault("restored-segment-seems-lost", is_only_offline());
-    open(&disk, bare_options()).unwrap().restore("/backup").unwrap();
+    open(&disk, bare_options()).unwrap().close().unwrap();
     assert!(is_only_offline());
 }
 

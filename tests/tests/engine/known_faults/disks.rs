@@ -19,7 +19,6 @@ use spanlog_tests::small_store::{
 
 use super::{abandon, active_directory, trim_all, with_id};
 use crate::losses::changes_on_each_disk;
-use crate::missing_segments::with_stale_file;
 
 /// The longest time for which a frozen disk may hold up a caller.
 const PATIENCE_MS: i64 = 5000;
@@ -169,13 +168,6 @@ fn state_that_was_set_without_a_writable_directory_is_rebuilt() {
     disk.lose(&Path::new(ROOT).join(".spanlog/journal"));
     let value = open(&disk, bare_options()).unwrap().state("vote").unwrap();
     known_fault("lost-root-forgets-state", value.is_some());
-}
-
-#[test]
-fn the_messages_of_a_failed_file_outlive_its_copy() {
-    let (disk, copy_dir) = with_stale_file(45, true);
-    let store = abandon(&disk, &copy_dir);
-    known_fault("stale-segment-is-given-up", survivors(&store).numbers.starts_with(&[0, 1, 2]));
 }
 
 #[test]

@@ -48,6 +48,8 @@ pub struct Segment {
     last_store_ms: AtomicI64,
     /// The position of the padding that this process has written, or `u64::MAX`.
     padding: AtomicU64,
+    /// See [`Segment::rewrites`].
+    rewrites: AtomicU64,
     /// The segment in another directory that replaced this one.
     moved_to: OnceLock<Arc<Self>>,
     /// True if that segment lacks a prefix, of which the readers of this one do not know.
@@ -120,6 +122,7 @@ impl Segment {
             is_deleted: AtomicBool::new(false),
             last_store_ms: AtomicI64::new(i64::MIN),
             padding: AtomicU64::new(u64::MAX),
+            rewrites: AtomicU64::new(0),
             moved_to: OnceLock::new(),
             is_copied_in_part: AtomicBool::new(false),
             finder: None,
@@ -200,6 +203,15 @@ impl Segment {
     #[must_use]
     pub fn is_moved(&self) -> bool {
         self.moved_to.get().is_some()
+    }
+
+    /// Returns how often durable bytes were changed, which outdates a copy that is under way.
+    pub(crate) fn rewrites(&self) -> u64 {
+        self.rewrites.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn count_rewrite(&self) {
+        self.rewrites.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Returns true if there is a file at the segment's path.

@@ -423,23 +423,23 @@ impl KeyIndex {
         self.is_stale.store(is_stale, Ordering::Release);
     }
 
-    /// Returns true if the index has an entry with this hash for the record at `position`.
-    pub(crate) fn contains(&self, hash: u32, position: Position) -> Result<bool> {
-        for file in self.files().iter() {
-            let Summary { begin, end, .. } = file.summary();
-            if !(begin..=end).contains(&position) {
-                continue;
-            }
-            let Some(mut chain) = Self::chain(file, hash)? else { continue };
-            while let Some(found) = chain.next()?
-                && found >= position
-            {
-                if found == position {
-                    return Ok(true);
-                }
+    /// Returns the hash of the first entry for the record at `position`, if there is one.
+    pub(crate) fn hash_at(&self, position: Position) -> Result<Option<u32>> {
+        let files = self.files();
+        let Some(file) = files.iter().find(|file| position <= file.end()) else { return Ok(None) };
+        let map = file.segment.map()?;
+        let mut numbers = 1..file.summary().count;
+        let mut hash = None;
+        while !numbers.is_empty() {
+            let entry = file.entry(&map, numbers.start.midpoint(numbers.end))?;
+            if entry.position < position.get() {
+                numbers.start = entry.number + 1;
+            } else {
+                numbers.end = entry.number;
+                hash = (entry.position == position.get()).then_some(entry.hash);
             }
         }
-        Ok(false)
+        Ok(hash)
     }
 
     /// Records that `catalogue` was written.

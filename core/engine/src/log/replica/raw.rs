@@ -220,6 +220,7 @@ impl<'a> RawLog<'a> {
         if let Some(last) = segments.last() {
             self.log.segments.write().remove_after(last.end());
             last.forget_growth();
+            last.count_rewrite();
         }
         if let Err(error) = &outcome {
             self.log.status.poison(&format!("a truncation failed: {error}"));

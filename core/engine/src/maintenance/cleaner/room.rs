@@ -4,11 +4,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::base::offsets::Position;
-use crate::directory::retention::{Capacity, Directory};
+use crate::directory::retention::{Capacity, Directory, SegmentDecision};
 use crate::disk::lacks_space;
 use crate::engine::background::charged_bytes;
 use crate::error::{Error, ErrorKind, Result};
 use crate::maintenance::cleaner::Cleaner;
+use crate::maintenance::cleaner::missing::MissingArchive;
 use crate::maintenance::cleaner::state::Counts;
 
 /// How often a waiting writer checks whether it has to give up.
@@ -110,6 +111,54 @@ impl Cleaner {
         claimed.fetch_sub(bytes, Ordering::Relaxed);
         engine.probe();
         outcome
+    }
+
+    /// Deletes the oldest segment to make room for the one at `base`, which is being healed.
+    /// Returns false if the policy forbids that, or if deleting all earlier ones would not help.
+    pub(crate) fn delete_for(&self, base: Position) -> Result<bool> {
+        let engine = &self.engine;
+        let mut schedule = self.deleting.lock();
+        // Checked under the lock: `close` waits for it.
+        engine.check_open()?;
+        let policy = engine.policy();
+        let may_force = policy.may_force() && !self.has_stopped_forcing();
+        if !may_force || self.check_leading().is_err() || MissingArchive::find(engine).is_some() {
+            return Ok(false);
+        }
+        let now_ms = engine.clock.now_ms();
+        let (plan, _) = self.plan_with_holds(&policy, now_ms, false, base);
+        let end = plan.start.unwrap_or_default().min(base);
+        let Some(first) = plan.deleted().first() else { return Ok(false) };
+        if end <= first.base || !self.has_room_without(end) {
+            return Ok(false);
+        }
+        schedule.restart();
+        let text = "its space is needed to restore a newer segment".to_owned();
+        let deleted = self.delete_forced(&SegmentDecision { text, ..first.clone() }, now_ms)?;
+        Ok(!deleted.is_empty())
+    }
+
+    /// Returns true if another segment would fit after those before `end` were deleted.
+    fn has_room_without(&self, end: Position) -> bool {
+        let directories = &self.engine.directories;
+        let mut all = directories.all();
+        let snapshot = self.engine.log.snapshot();
+        for segment in snapshot.segments().iter().take_while(|segment| segment.end() <= end) {
+            let bytes = segment.allocated_bytes();
+            let owner = all.iter().find(|row| row.id == segment.directory()).cloned();
+            for row in &mut all {
+                if let Some(capacity) = &mut row.capacity {
+                    capacity.used_bytes = capacity.used_bytes.saturating_sub(bytes);
+                }
+                let is_affected = owner.as_ref().is_some_and(|owner| owner.shares_disk(row));
+                if is_affected && row.usage_override.is_none() {
+                    row.usage = row.usage.map(|usage| usage.freed(bytes));
+                }
+            }
+        }
+        let capacity = all.iter().find_map(|row| row.capacity);
+        capacity.is_none_or(|used| used.has_room(&directories.policy()))
+            && all.iter().any(|row| row.is_writer() && row.has_room(directories.segment_limit()))
     }
 
     /// Has cleaning do one step. Returns false if it can free nothing.

@@ -21,8 +21,8 @@ use crate::engine::bridges::{try_close_bridges, unsealed_file};
 use crate::engine::ceilings::{MAX_MISSING_SEGMENTS, read_ceilings};
 use crate::engine::deletions::recover_deletions;
 use crate::engine::losses::{
-    LossList, assigned_end, load_losses, losses_path, lost_gaps, needs_reopening, read_losses,
-    without,
+    LossList, assigned_end, forget_present, load_losses, losses_path, lost_gaps, needs_reopening,
+    read_losses, without,
 };
 use crate::engine::torn::take_back_prefix;
 use crate::error::{Error, ErrorKind, Result};
@@ -468,7 +468,7 @@ fn continue_after_loss(engine: &Engine) -> Result<()> {
 
 /// Adds fillers for lost messages at the ends of the queues, so that readers find them before
 /// the next append.
-pub(super) fn fill_lost_offsets(engine: &Engine) {
+pub(crate) fn fill_lost_offsets(engine: &Engine) {
     let position = engine.log.appended();
     let segment_len = engine.options.segment_size;
     if engine.options.read_only || position.get() < segment_len {
@@ -494,6 +494,11 @@ pub fn announce_losses(engine: &Engine) {
     let is_writer = !engine.options.read_only && !engine.log.status.is(LogState::EndMissing);
     if is_writer && engine.log.gaps_are_lost() && !lost_gaps(engine).is_empty() {
         fill_lost_offsets(engine);
+    }
+    if is_writer
+        && let Err(error) = engine.directories.exclusively(|change| forget_present(engine, change))
+    {
+        log::warn!("cannot record yet that lost segments are back: {error}");
     }
     let has_file = matches!(engine.disk.stat(&losses_path(engine)), Ok(Some(_)));
     if !has_file && lost_gaps(engine).is_empty() {

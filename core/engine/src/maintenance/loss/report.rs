@@ -180,13 +180,6 @@ fn times_around(
     }
 }
 
-/// Returns the position of the record whose store time is [`Loss::to_ms`].
-pub(super) fn position_after(engine: &Engine, loss: &Loss) -> Option<Position> {
-    let offline = offline_ranges(engine, &[]);
-    let offline: Vec<_> = offline.into_iter().map(|(_, range)| range).collect();
-    next_online_base(engine, loss.positions.end, &offline)
-}
-
 fn next_online_base(
     engine: &Engine,
     from: Position,

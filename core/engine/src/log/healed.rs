@@ -1,0 +1,119 @@
+//! The three ways in which healed bytes get into the log. Each returns false if the log has changed
+//! there meanwhile, and requires that the directories do not.
+
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::directory::Removal;
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::Segment;
+use crate::files::segment::name::{is_moving, segment_name};
+use crate::log::failed_files::{fill_prefix, has_prefix};
+use crate::log::relocate::{finish_move, keep_old_file, link_and_install};
+use crate::log::{Log, copy_prefix};
+
+/// What becomes of the other files of a segment that gets a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OldFiles {
+    Delete,
+    /// They may have bytes that the new one lacks.
+    SetAside,
+}
+
+/// Replaces invalid bytes of `segment` durably, if it still has this number of `rewrites`.
+pub(crate) fn overwrite(
+    log: &Log,
+    segment: &Arc<Segment>,
+    rewrites: u64,
+    start: Position,
+    bytes: Vec<u8>,
+) -> Result<bool> {
+    // Otherwise a failover may move the segment, or a truncation shorten it.
+    let is_final = segment.end() <= log.flushed().min(log.acknowledged_end());
+    let _flusher = if is_final { None } else { Some(log.flusher()) };
+    let is_listed = log.snapshot().find(start).is_some_and(|used| Arc::ptr_eq(used, segment));
+    let range = start..start + bytes.len() as u64;
+    if !is_listed || segment.rewrites() != rewrites || log.flushed() < range.end {
+        return Ok(false);
+    }
+    check_changeable(log, segment)?;
+    let written = Arc::clone(segment);
+    let outcome = log.directories.drives().call(segment.directory(), move || {
+        written.file()?.write_at(start - written.base(), &bytes)?;
+        written.sync_bytes(range)
+    });
+    segment.count_rewrite();
+    if is_final {
+        segment.close_file();
+    }
+    outcome.map(|()| true)
+}
+
+/// Puts `new`, which has no name yet, in the place of `old` or into a gap, as a move does.
+pub(crate) fn switch_to(
+    log: &Log,
+    new: &Arc<Segment>,
+    old: Option<&Arc<Segment>>,
+    old_files: OldFiles,
+) -> Result<bool> {
+    let drives = log.directories.drives();
+    let base = new.base();
+    check_changeable(log, new)?;
+    // These files would be deleted before the new one has its name.
+    for found in drives.files_in(base, |id| id == new.directory())? {
+        if is_moving(&found.path) || log.saved.has_failed(found.directory, base) {
+            if old.is_some_and(|old| old.path() == found.path) {
+                return Ok(false);
+            }
+            keep_old_file(log, found.directory, &found.path)?;
+        }
+    }
+    if !link_and_install(log, new, old)? {
+        return Ok(false);
+    }
+    log.segments.write().set_prefix(base, None);
+    if old_files == OldFiles::SetAside {
+        for found in drives.files_in(base, |id| drives.is_writable(id))? {
+            if found.path != new.path()
+                && let Err(error) = keep_old_file(log, found.directory, &found.path)
+            {
+                log::warn!("cannot keep the old file of a segment: {error}");
+            }
+        }
+    }
+    if let Err(error) = finish_move(log, new, None) {
+        log::debug!("{} keeps its temporary name for now: {error}", new.path().display());
+    }
+    Ok(true)
+}
+
+/// Replaces the prefix that a segment lacks by the bytes of `draft` before `end`.
+pub(crate) fn replace_prefix(log: &Log, draft: &Arc<Segment>, end: Position) -> Result<bool> {
+    let base = draft.base();
+    let mut awaited = log.directories.registry().directories;
+    awaited.retain(|row| log.saved.has_failed(row.id, base) && has_prefix(log, row.id, base));
+    let is_replaced = fill_prefix(log, base, |segment, prefix| {
+        awaited.retain(|row| row.id != segment.directory());
+        copy_prefix(&log.directories, draft, segment, end..end)?;
+        if !prefix.is_lost() {
+            log.left_behind.keep_only(&(prefix.range.end..prefix.range.end));
+        }
+        Ok(())
+    })?;
+    if is_replaced {
+        for row in awaited {
+            let path = row.path.join(segment_name(base));
+            log.directories.drives().remove_later(row.id, &path, Removal::Failed(base));
+        }
+    }
+    Ok(is_replaced)
+}
+
+fn check_changeable(log: &Log, segment: &Segment) -> Result<()> {
+    let drives = log.directories.drives();
+    if drives.is_writable(segment.directory()) && drives.becomes_ready(segment.directory()) {
+        return Ok(());
+    }
+    let text = "the directory of the segment cannot be changed";
+    Err(Error::new(ErrorKind::Offline, text).at(segment.path()))
+}

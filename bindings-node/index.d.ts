@@ -1075,6 +1075,23 @@ export class Store {
    */
   moves(): MoveReport;
   /**
+   * Reads the whole log from its disks now, all in parallel and at full speed, and waits for that.
+   * Damaged records are then listed by {@link Store.disks}, and corrupt index entries are repaired.
+   * Appends and reads continue meanwhile.
+   *
+   * Damage is no error: the report shows it, and what could not be checked. The store makes such a
+   * pass by itself, slowly, once in each `scrubInterval`.
+   *
+   * @throws `SPANLOG_INVALID` if the store was opened read-only.
+   * @throws `SPANLOG_POISONED` if a flush failed.
+   */
+  scrub(): Promise<ScrubReport>;
+  /**
+   * Returns the progress of scrubbing, and the age of the last pass. A store opened read-only
+   * reports what was last saved, unless it has the option `shared` and an owner to ask.
+   */
+  scrubProgress(): ScrubReport;
+  /**
    * Deletes the segments that end at or before a position, durably and whatever their age.
    *
    * Like retention, this keeps the last segment, segments in read-only directories and those that a
@@ -1920,6 +1937,11 @@ export interface Options {
    */
   moveRate?: number | Size;
   /**
+   * Time in which the store reads its whole log from the disks once, to find damage and to repair
+   * the indexes; 0 or `unlimited` turns that off. Default: as saved, or `30d`.
+   */
+  scrubInterval?: Duration | 'unlimited';
+  /**
    * Whether each record contains a checksum of the whole record, in addition to that of the body.
    * Default: as saved, or `true`.
    */
@@ -2173,7 +2195,9 @@ export type Task =
   /** Appends delayed messages that are due to their topics. */
   | 'deliver'
   /** Moves segments to other directories, a part of one per run. */
-  | 'move';
+  | 'move'
+  /** Reads a piece of the log to find damage, if one is due, and repairs the indexes. */
+  | 'scrub';
 
 /**
  * Reads and compares all files of the store at `root`: records, index entries, watermarks and
@@ -2668,6 +2692,8 @@ export interface Inspection {
   offline: Range[];
   /** The messages that are lost or offline. May be empty while the root is offline. */
   losses: Loss[];
+  /** The progress and the results of scrubbing. */
+  scrub: ScrubReport;
   /** Number of files that are mapped into memory. */
   maps: number;
   /** Why appends are refused, if they are. */
@@ -2863,6 +2889,8 @@ export interface Metrics {
   watermarks: Watermarks;
   /** The moves of segments between directories. */
   moves: MoveReport;
+  /** The progress and the results of scrubbing. */
+  scrub: ScrubReport;
   /** The cursors with their lag. */
   cursors: CursorReport[];
   /** The directories with their disk usage. */
@@ -2947,6 +2975,22 @@ export interface ParkedMessage {
   timeMs: number;
   /** Current position of its record in the log, at which the whole message can be read. */
   position: bigint;
+}
+
+/** The latest pass, as it is saved. Times are in milliseconds since 1970. */
+export interface Pass {
+  /** When it began. */
+  begunMs: number;
+  /** The length of the log at that time. */
+  totalBytes: number;
+  /** What it has yet to read, in order. */
+  remaining: Range[];
+  /** The bytes that it has given up. */
+  skippedBytes: number;
+  /** The same for the last pass that has ended. */
+  lastSkippedBytes: number;
+  /** The end of the last pass that has skipped nothing. */
+  completedMs?: number;
 }
 
 /** The highest threshold in effect on a disk. Each level includes the lower ones. */
@@ -3275,6 +3319,37 @@ export type Role =
    * in RocketMQ's `readOnlyCommitLogStorePaths`.
    */
   | 'retiring';
+
+/**
+ * The progress and the results of scrubbing, which reads the whole log in passes to find damage.
+ */
+export interface ScrubReport {
+  /** Milliseconds since the end of the last pass that has skipped nothing, if there was one. */
+  ageMs?: number;
+  /** The option `scrubInterval` in milliseconds, unless it turns scrubbing off. */
+  intervalMs?: number;
+  /** Length of the log when the latest pass began, in bytes. */
+  totalBytes: number;
+  /** Number of these bytes that it has yet to read. */
+  remainingBytes: number;
+  /**
+   * Number of bytes that the last pass that has ended could not check, for example because their
+   * disk was offline.
+   */
+  skippedBytes: number;
+  /**
+   * Total length of the records that are known to be damaged, in bytes. The reports of the
+   * directories list them.
+   */
+  damagedBytes: number;
+  /**
+   * Number of index entries that were repaired since the store was opened. A rebuild of the key
+   * index counts once.
+   */
+  indexRepairs: number;
+  /** What is wrong with an index, if one is damaged and not repaired yet. */
+  indexDamage?: string;
+}
 
 /** The decision about one segment. */
 export interface SegmentDecision {

@@ -85,6 +85,7 @@
  *   id_window=10m (1s to 365d)
  *   cold_after=24h
  *   move_rate=100MiB
+ *   scrub_interval=30d
  *   record_checksum=true
  *   max_body=4MiB (1B to 2147483647)
  *   store_host=127.0.0.1:10911
@@ -2084,6 +2085,8 @@ SPANLOG_ENUM(spanlog_task) {
     SPANLOG_TASK_DELIVER = 7,
     /** Moves segments to other directories, a part of one per run. */
     SPANLOG_TASK_MOVE = 8,
+    /** Reads a piece of the log to find damage, if one is due, and repairs the indexes. */
+    SPANLOG_TASK_SCRUB = 9,
 };
 
 /**
@@ -2362,6 +2365,34 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_rebalance(
  * - `report`: receives the result. Its JSON text is an object of type MoveReport.
  */
 SPANLOG_API spanlog_status spanlog_store_moves(
+    spanlog_store *store, spanlog_report **report, spanlog_error **error);
+
+/**
+ * Reads the whole log from its disks now, all in parallel and at full speed, and waits for that.
+ * Damaged records are then listed by spanlog_store_disks(), and corrupt index entries are
+ * repaired. Appends and reads continue meanwhile.
+ *
+ * Damage is no error: the report shows it, and what could not be checked. The store makes such a
+ * pass by itself, slowly, once in each `scrub_interval`.
+ *
+ * Arguments:
+ * - `report`: receives the result. Its JSON text is an object of type ScrubReport.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the store was opened read-only.
+ * - SPANLOG_STATUS_POISONED: a flush failed.
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_scrub(
+    spanlog_store *store, spanlog_report **report, spanlog_error **error);
+
+/**
+ * Returns the progress of scrubbing, and the age of the last pass. A store opened read-only
+ * reports what was last saved, unless it has the option `shared` and an owner to ask.
+ *
+ * Arguments:
+ * - `report`: receives the result. Its JSON text is an object of type ScrubReport.
+ */
+SPANLOG_API spanlog_status spanlog_store_scrub_progress(
     spanlog_store *store, spanlog_report **report, spanlog_error **error);
 
 /**

@@ -1291,6 +1291,22 @@ public:
             return spanlog_store_moves(store_.get(), report, error);
         });
     }
+    /// Reads the whole log from its disks now, all in parallel and at full speed, and waits for
+    /// that. Damaged records are then listed by disks(), and corrupt index entries are repaired.
+    /// Appends and reads continue meanwhile. The result is JSON text. See spanlog_store_scrub().
+    std::string scrub() {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_scrub(store_.get(), report, error);
+        });
+    }
+    /// Returns the progress of scrubbing, and the age of the last pass. A store opened read-only
+    /// reports what was last saved, unless it has the option `shared` and an owner to ask. The
+    /// result is JSON text. See spanlog_store_scrub_progress().
+    std::string scrub_progress() {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_scrub_progress(store_.get(), report, error);
+        });
+    }
     /// Deletes the segments that end at or before a position, durably and whatever their age.
     /// Returns the new start of the log. See spanlog_store_trim().
     std::uint64_t trim(std::uint64_t before) {

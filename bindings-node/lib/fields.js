@@ -26,12 +26,13 @@ const STORE = [
   // Generated from Options::LIST (fields):
   'placement', 'segmentSize', 'keyIndex', 'durability', 'capacity', 'thresholds', 'cleanOn',
   'forceOn', 'refuseOn', 'refuseReads', 'retention', 'deleteHours', 'forcedClean', 'idWindow',
-  'coldAfter', 'moveRate', 'recordChecksum', 'maxBody', 'storeHost', 'onDamage', 'allowOffline',
-  'adopt', 'readOnly', 'create', 'background', 'delayLevels', 'shared', 'ownerTimeout', 'deliver',
-  'testClock', 'group', 'leader', 'master', 'minFollowers', 'replicationTimeout', 'peerListen',
-  'peerTimeout', 'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain', 'queueFileSize', 'indexSlots',
-  'indexEntries', 'zeroCopy', 'maxMaps', 'prefault', 'checkpointInterval', 'checkpointBytes',
-  'probeInterval', 'cleanInterval', 'maxForcedPerRound',
+  'coldAfter', 'moveRate', 'scrubInterval', 'recordChecksum', 'maxBody', 'storeHost', 'onDamage',
+  'allowOffline', 'adopt', 'readOnly', 'create', 'background', 'delayLevels', 'shared',
+  'ownerTimeout', 'deliver', 'testClock', 'group', 'leader', 'master', 'minFollowers',
+  'replicationTimeout', 'peerListen', 'peerTimeout', 'peerCert', 'peerKey', 'peerCa',
+  'peerAllowPlain', 'queueFileSize', 'indexSlots', 'indexEntries', 'zeroCopy', 'maxMaps',
+  'prefault', 'checkpointInterval', 'checkpointBytes', 'probeInterval', 'cleanInterval',
+  'maxForcedPerRound',
   // End of the generated lines.
 ].join(' ');
 const QUEUE = [

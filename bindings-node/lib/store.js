@@ -499,6 +499,14 @@ class Store {
     return this.#call('moves');
   }
 
+  async scrub() {
+    return this.#callAsync('scrub');
+  }
+
+  scrubProgress() {
+    return this.#call('scrubProgress');
+  }
+
   async trim(before) {
     return BigInt(await this.#callAsync('trim', { before: toOffset('before', before) }));
   }

@@ -45,6 +45,8 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("planRebalance", plan_rebalance),
     ("rebalance", rebalance),
     ("moves", moves),
+    ("scrub", scrub),
+    ("scrubProgress", scrub_progress),
     ("trim", trim),
     ("deleteTopic", delete_topic),
     ("setTopicLimits", set_topic_limits),
@@ -204,6 +206,14 @@ fn rebalance(store: &Store, _: &Arguments) -> Result<Value> {
 
 fn moves(store: &Store, _: &Arguments) -> Result<Value> {
     Ok(json!(store.moves()?))
+}
+
+fn scrub(store: &Store, _: &Arguments) -> Result<Value> {
+    Ok(json!(store.scrub()?))
+}
+
+fn scrub_progress(store: &Store, _: &Arguments) -> Result<Value> {
+    Ok(json!(store.scrub_progress()?))
 }
 
 fn trim(store: &Store, args: &Arguments) -> Result<Value> {

@@ -642,6 +642,36 @@ impl Store {
         reports::report(py, &self.handle.call_briefly(|store| store.moves())?)
     }
 
+    /// Reads the whole log from its disks now, all in parallel and at full speed, and waits for
+    /// that. Damaged records are then listed by disks, and corrupt index entries are repaired.
+    /// Appends and reads continue meanwhile.
+    ///
+    /// Damage is no error: the report shows it, and what could not be checked. The store makes such
+    /// a pass by itself, slowly, once in each `scrub_interval`.
+    ///
+    /// Returns:
+    ///     ScrubReport.
+    ///
+    /// Raises:
+    ///     InvalidError: The store was opened read-only.
+    ///     PoisonedError: A flush failed.
+    ///     ClosedError: The store was closed.
+    fn scrub<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.detached(py, |store| store.scrub())?)
+    }
+
+    /// Returns the progress of scrubbing, and the age of the last pass. A store opened read-only
+    /// reports what was last saved, unless it has the option `shared` and an owner to ask.
+    ///
+    /// Returns:
+    ///     ScrubReport.
+    ///
+    /// Raises:
+    ///     ClosedError: The store was closed.
+    fn scrub_progress<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.detached(py, |store| store.scrub_progress())?)
+    }
+
     /// Deletes the segments that end at or before a position, durably and whatever their age.
     ///
     /// Like retention, this keeps the last segment, segments in read-only directories and those

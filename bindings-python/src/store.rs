@@ -76,6 +76,9 @@ use crate::{arguments, reports};
 ///         one. In seconds. Default: as saved, or 86400.
 ///     move_rate: Maximum number of bytes per second that are copied to move segments between
 ///         directories; 0 selects no limit. Default: as saved, or "100MiB".
+///     scrub_interval: Time in which the store reads its whole log from the disks once, to find
+///         damage and to repair the indexes; 0 or math.inf turns that off. In seconds. Default: as
+///         saved, or 2592000.
 ///     record_checksum: Whether each record contains a checksum of the whole record, in addition to
 ///         that of the body. Default: as saved, or True.
 ///     max_body: Maximum length of a message body; a record must also fit into one segment.
@@ -207,15 +210,15 @@ impl Store {
             key_index=None, durability=None, capacity=None, thresholds=None, clean_on=None, \
             force_on=None, refuse_on=None, refuse_reads=None, retention=None, delete_hours=None, \
             forced_clean=None, id_window=None, cold_after=None, move_rate=None, \
-            record_checksum=None, max_body=None, store_host=None, on_damage=None, \
-            allow_offline=None, adopt=None, read_only=None, create=None, background=None, \
-            delay_levels=None, shared=None, owner_timeout=None, deliver=None, test_clock=None, \
-            group=None, leader=None, master=None, min_followers=None, replication_timeout=None, \
-            peer_listen=None, peer_timeout=None, peer_cert=None, peer_key=None, peer_ca=None, \
-            peer_allow_plain=None, queue_file_size=None, index_slots=None, index_entries=None, \
-            zero_copy=None, max_maps=None, prefault=None, checkpoint_interval=None, \
-            checkpoint_bytes=None, probe_interval=None, clean_interval=None, \
-            max_forced_per_round=None)"
+            scrub_interval=None, record_checksum=None, max_body=None, store_host=None, \
+            on_damage=None, allow_offline=None, adopt=None, read_only=None, create=None, \
+            background=None, delay_levels=None, shared=None, owner_timeout=None, deliver=None, \
+            test_clock=None, group=None, leader=None, master=None, min_followers=None, \
+            replication_timeout=None, peer_listen=None, peer_timeout=None, peer_cert=None, \
+            peer_key=None, peer_ca=None, peer_allow_plain=None, queue_file_size=None, \
+            index_slots=None, index_entries=None, zero_copy=None, max_maps=None, prefault=None, \
+            checkpoint_interval=None, checkpoint_bytes=None, probe_interval=None, \
+            clean_interval=None, max_forced_per_round=None)"
         // End of the generated lines.
     )]
     fn new(
@@ -373,8 +376,8 @@ impl Store {
     ///
     /// Args:
     ///     task: "flush", "index", "checkpoint", "probe" (measure disk usage), "clean", "deliver"
-    ///         (delayed messages), "prepare" (preallocate the next segment) or "move" (segments
-    ///         between directories).
+    ///         (delayed messages), "prepare" (preallocate the next segment), "move" (segments
+    ///         between directories) or "scrub" (find damage).
     ///
     /// Returns:
     ///     True if there is more to do.

@@ -10,8 +10,8 @@ use spanlog_args::failure::Failure;
 
 use crate::{
     append, bench, clean, config, copy, cursors, delete_topic, destroy, disks, dump, generate,
-    import, inspect, parked, query, queue, read, recover, repair, replication, rocketmq, serve,
-    state, topics, verify,
+    import, inspect, parked, query, queue, read, recover, repair, replication, rocketmq, scrub,
+    serve, state, topics, verify,
 };
 
 /// The headings of the help, and the commands under each.
@@ -20,7 +20,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Write and read messages", &["append", "import", "read", "query"]),
     ("Manage what programs keep in a store", &["topics", "cursors", "parked", "state"]),
     ("Delete", &["clean", "delete-topic", "destroy"]),
-    ("Back up, check and repair", &["copy", "verify", "recover", "repair", "dump"]),
+    ("Back up, check and repair", &["copy", "scrub", "verify", "recover", "repair", "dump"]),
     ("Work with other machines", &["serve", "replication", "rocketmq"]),
     ("Other commands", &["queue", "bench", "generate"]),
 ];
@@ -49,7 +49,7 @@ Values:
 
 Exit codes:
    0  success, also if the reader of the output closed the pipe
-   1  any other failure; verify, copy: the store is damaged; repair: repairs are still needed
+   1  any other failure; scrub, verify, copy: the store is damaged; repair: repairs are needed
    2  invalid command line
    3  invalid       an argument, option or configuration is invalid, or the store does not exist
    4  too_large     a message exceeds a size limit
@@ -128,6 +128,8 @@ pub enum Command {
     Destroy(destroy::DestroyArgs),
     /// Copy the store, or update an earlier copy
     Copy(copy::CopyArgs),
+    /// Read the log from the disks now, list its damage and repair the indexes
+    Scrub(scrub::ScrubArgs),
     /// Check every file of the store and report all damage
     Verify(verify::VerifyArgs),
     /// Recover the store after a crash, as any program does that opens it

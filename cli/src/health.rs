@@ -36,7 +36,7 @@ pub enum Kind {
     Unresponsive,
     /// A disk that is online has failed a read or a write within the last minute.
     Failing,
-    /// Records are corrupt, or their sectors cannot be read.
+    /// Records or index entries are corrupt, or their sectors cannot be read.
     Damaged,
     /// Messages were abandoned. The operator knows, so this and the rest are only warnings.
     Abandoned,
@@ -158,6 +158,7 @@ impl Health {
                     health.check_disk(directory);
                 }
                 health.check_losses(reports);
+                health.check_indexes(reports);
                 health.check_appends(reports, status.time_ms);
                 health.check_root(&reports.inspection.root_disk);
                 health.check_root_space(reports);
@@ -273,7 +274,7 @@ impl Health {
             let ranges = counted(directory.damaged.len() as u64, "range");
             let detail = format!("{ranges}, the first at {}: {}", first.range.start, first.reason);
             self.add(Kind::Damaged, format!("{name} has damaged records"), detail);
-            self.advise("look for more", "verify");
+            self.advise("look for more", "scrub");
             self.advise("heal them from a backup", "disks restore BACKUP");
             self.advise("if its disk has bad sectors, move the other records", &drain);
             self.advise("to give the damaged ones up, stop the program", "repair");
@@ -282,6 +283,13 @@ impl Health {
             self.add(Kind::Slow, format!("{name} is slow"), why);
             self.advise("the store avoids it, and uses it again once it is fast", "");
             self.advise("if no other program keeps it busy, replace it", &drain);
+        }
+    }
+
+    fn check_indexes(&mut self, reports: &Reports) {
+        if let Some(why) = &reports.inspection.scrub.index_damage {
+            self.add(Kind::Damaged, "an index is damaged", why);
+            self.advise("if the store does not repair it, stop the program", "repair");
         }
     }
 

@@ -17,7 +17,7 @@ use crate::output::Output;
 use crate::status::TimeoutArgs;
 use crate::table::Table;
 use crate::totals::log_bytes;
-use crate::{losses, map};
+use crate::{losses, map, scrub};
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -26,7 +26,7 @@ Examples:
 
 In JSON the output is one object: root, was_clean, watermarks (start, flushed, indexed, appended),
 segment_size, store_bytes, capacity_bytes, index_bytes, root_disk, directories, segments, queues,
-offline, losses, refused, unfreed, poisoned, journal_damage, maps.
+offline, losses, scrub, refused, unfreed, poisoned, journal_damage, maps.
 
 The store is opened read-only, so another process may write it at the same time. Then, and after a
 crash, `flushed` is the position that was last saved; the log ends at `appended`.";
@@ -93,6 +93,7 @@ fn positions(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
     if watermarks.flushed < watermarks.appended {
         flushed = format!("at least {flushed} (as last saved; the later records are valid too)");
     }
+    let scrubbed = scrub::age_text(&inspection.scrub);
     let rows = [
         ("state", state.to_owned()),
         ("backup", age_text(inspection.backup_age_ms)),
@@ -101,6 +102,7 @@ fn positions(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
         ("indexed", watermarks.indexed.to_string()),
         ("appended", format!("{} (the log has {len})", watermarks.appended)),
         ("segment", format!("{} bytes", HumanCount(inspection.segment_size))),
+        ("scrubbed", format!("{scrubbed} ({})", scrub::state_text(&inspection.scrub))),
     ];
     for (name, value) in rows {
         let name = output.paint(Style::new().dimmed(), format_args!("{name:<8}"));
@@ -159,6 +161,7 @@ fn problems(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
     lines.extend(inspection.refused.as_ref().map(ToString::to_string));
     lines.extend(inspection.poisoned.as_ref().map(|why| format!("poisoned: {why}")));
     lines.extend(inspection.journal_damage.clone());
+    lines.extend(inspection.scrub.index_damage.clone());
     for (at, line) in lines.iter().enumerate() {
         let painted = output.paint(red, line);
         output.styled_line(if at == 0 { format!("\n{painted}") } else { painted })?;

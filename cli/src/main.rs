@@ -38,6 +38,7 @@ mod recover;
 mod repair;
 mod replication;
 mod rocketmq;
+mod scrub;
 mod serve;
 mod state;
 mod status;
@@ -93,6 +94,7 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::DeleteTopic(args) => delete_topic::run(args, output),
         Command::Destroy(args) => destroy::run(args, output),
         Command::Copy(args) => copy::run(args, output),
+        Command::Scrub(args) => scrub::run(args, output),
         Command::Verify(args) => verify::run(args, output),
         Command::Recover(args) => recover::run(args, output),
         Command::Repair(args) => repair::run(args, output),

@@ -18,6 +18,7 @@ use spanlog_engine::index::consume_queue::Bounds;
 use spanlog_engine::index::missing::{Loss, Restoration};
 use spanlog_engine::maintenance::cleaner::DeletedSegment;
 use spanlog_engine::maintenance::mover::MoveReport;
+use spanlog_engine::maintenance::scrub::ScrubReport;
 use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::read::Boundary;
 
@@ -694,6 +695,39 @@ table::operations! {
     #[sharing(asks_owner)]
     #[bindings(brief)]
     fn moves() -> MoveReport;
+
+    /// Reads the whole log from its disks now, all in parallel and at full speed, and waits for
+    /// that. Damaged records are then listed by [`Store::disks`], and corrupt index entries are
+    /// repaired. Appends and reads continue meanwhile.
+    ///
+    /// Damage is no error: the report shows it, and what could not be checked. The store makes
+    /// such a pass by itself, slowly, once in each `scrub_interval`.
+    ///
+    /// # Errors
+    /// - `Invalid`: the store was opened read-only.
+    /// - `Poisoned`: a flush failed.
+    /// - `Closed`: the store was closed.
+    ///
+    /// # Examples
+    /// ```
+    /// # use spanlog::*;
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let store = Store::open(dir.path(), Options::new().segment_size(1 << 20))?;
+    /// store.append(&Message::new("orders", 0, b"two teapots"))?;
+    /// assert_eq!(store.scrub()?.damaged_bytes, 0);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
+    #[sharing(long)]
+    #[bindings(blocking, must_use)]
+    fn scrub() -> ScrubReport;
+
+    /// Returns the progress of scrubbing, and the age of the last pass. A store opened read-only
+    /// reports what was last saved, unless it has the option `shared` and an owner to ask.
+    ///
+    /// # Errors
+    /// - `Closed`: the store was closed.
+    #[sharing(asks_owner)]
+    fn scrub_progress() -> ScrubReport;
 
     // State and deletion
 

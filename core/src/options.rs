@@ -118,6 +118,7 @@ impl From<&Options> for EngineOptions {
             id_window,
             cold_after,
             move_rate,
+            scrub_interval,
             record_checksum,
             max_body,
             store_host,

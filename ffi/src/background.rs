@@ -30,9 +30,11 @@ pub enum spanlog_task {
     Deliver = 7,
     /// Moves segments to other directories, a part of one per run.
     Move = 8,
+    /// Reads a piece of the log to find damage, if one is due, and repairs the indexes.
+    Scrub = 9,
 }
 
-const TASKS: [(i32, Task); 8] = [
+const TASKS: [(i32, Task); 9] = [
     (spanlog_task::Flush as i32, Task::Flush),
     (spanlog_task::Index as i32, Task::Index),
     (spanlog_task::Checkpoint as i32, Task::Checkpoint),
@@ -41,6 +43,7 @@ const TASKS: [(i32, Task); 8] = [
     (spanlog_task::Prepare as i32, Task::Prepare),
     (spanlog_task::Deliver as i32, Task::Deliver),
     (spanlog_task::Move as i32, Task::Move),
+    (spanlog_task::Scrub as i32, Task::Scrub),
 ];
 
 /// Converts the time of the next run for C.

@@ -597,6 +597,51 @@ pub extern "C" fn spanlog_store_moves(
     })
 }
 
+/// Reads the whole log from its disks now, all in parallel and at full speed, and waits for that.
+/// Damaged records are then listed by spanlog_store_disks(), and corrupt index entries are
+/// repaired. Appends and reads continue meanwhile.
+///
+/// Damage is no error: the report shows it, and what could not be checked. The store makes such a
+/// pass by itself, slowly, once in each `scrub_interval`.
+///
+/// Arguments:
+/// - `report`: receives the result. Its JSON text is an object of type ScrubReport.
+///
+/// Errors:
+/// - SPANLOG_STATUS_INVALID: the store was opened read-only.
+/// - SPANLOG_STATUS_POISONED: a flush failed.
+#[must_use]
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_scrub(
+    store: *mut spanlog_store,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let report = report.required("report")?;
+        write(report, &open.change(|store| store.scrub())?)
+    })
+}
+
+/// Returns the progress of scrubbing, and the age of the last pass. A store opened read-only
+/// reports what was last saved, unless it has the option `shared` and an owner to ask.
+///
+/// Arguments:
+/// - `report`: receives the result. Its JSON text is an object of type ScrubReport.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_scrub_progress(
+    store: *mut spanlog_store,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let report = report.required("report")?;
+        write(report, &open.store().scrub_progress()?)
+    })
+}
+
 /// Deletes the segments that end at or before a position, durably and whatever their age.
 ///
 /// Like retention, this keeps the last segment, segments in read-only directories and those that a

@@ -180,6 +180,8 @@ static void call_with_null(void) {
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_rebalance", spanlog_store_rebalance(NULL, &error), ANY_ERROR);
     check("spanlog_store_moves", spanlog_store_moves(NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_store_scrub", spanlog_store_scrub(NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_store_scrub_progress", spanlog_store_scrub_progress(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_set_topic_limits", spanlog_store_set_topic_limits(NULL, NULL, 0, 0, &error), ANY_ERROR);
     check("spanlog_store_topic_usage", spanlog_store_topic_usage(NULL, NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_update_state", spanlog_store_update_state(NULL, NULL, 0, NULL, 0, 0, 0, NULL, &error), ANY_ERROR);
@@ -309,6 +311,8 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance(freed.store, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_rebalance", spanlog_store_rebalance(freed.store, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_moves", spanlog_store_moves(freed.store, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_scrub", spanlog_store_scrub(freed.store, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_scrub_progress", spanlog_store_scrub_progress(freed.store, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_set_topic_limits", spanlog_store_set_topic_limits(freed.store, "t", 1, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_topic_usage", spanlog_store_topic_usage(freed.store, "t", 1, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_update_state", spanlog_store_update_state(freed.store, &spanlog_state_entry_1, 1, &spanlog_state_entry_1, 1, 1, 1, &bool_1, &error), SPANLOG_STATUS_CLOSED);
@@ -434,6 +438,8 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance((void *)handles.batch, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_rebalance", spanlog_store_rebalance((void *)handles.batch, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_moves", spanlog_store_moves((void *)handles.batch, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_scrub", spanlog_store_scrub((void *)handles.batch, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_scrub_progress", spanlog_store_scrub_progress((void *)handles.batch, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_set_topic_limits", spanlog_store_set_topic_limits((void *)handles.batch, "t", 1, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_topic_usage", spanlog_store_topic_usage((void *)handles.batch, "t", 1, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_update_state", spanlog_store_update_state((void *)handles.batch, &spanlog_state_entry_1, 1, &spanlog_state_entry_1, 1, 1, 1, &bool_1, &error), SPANLOG_STATUS_INVALID);
@@ -549,6 +555,8 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_store_rebalance", spanlog_store_rebalance(handles.store, &error), ANY_STATUS);
     check("spanlog_store_moves", spanlog_store_moves(handles.store, NULL, &error), ANY_STATUS);
+    check("spanlog_store_scrub", spanlog_store_scrub(handles.store, NULL, &error), ANY_STATUS);
+    check("spanlog_store_scrub_progress", spanlog_store_scrub_progress(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_store_set_topic_limits", spanlog_store_set_topic_limits(handles.store, NULL, 0, 0, &error), ANY_STATUS);
     check("spanlog_store_topic_usage", spanlog_store_topic_usage(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_update_state", spanlog_store_update_state(handles.store, NULL, 0, NULL, 0, 0, 0, NULL, &error), ANY_STATUS);

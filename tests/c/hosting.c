@@ -223,6 +223,18 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
         if (status >= 0) put_named_report(result, "result", out);
         return status;
     }
+    if (IS("scrub")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_scrub(store, &out, error);
+        if (status >= 0) put_named_report(result, "result", out);
+        return status;
+    }
+    if (IS("scrub_progress")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_scrub_progress(store, &out, error);
+        if (status >= 0) put_named_report(result, "result", out);
+        return status;
+    }
     if (IS("trim")) {
         uint64_t out = 0;
         status = spanlog_store_trim(store, number(step, "before", 0), &out, error);

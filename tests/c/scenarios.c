@@ -166,7 +166,7 @@ static spanlog_status get(spanlog_store *store, const cJSON *step, cJSON *result
 
 static spanlog_status run(spanlog_store *store, const cJSON *step, spanlog_error **error) {
     static const char *const tasks[] = {"flush", "index", "checkpoint", "probe", "clean",
-                                        "prepare", "deliver", "move", NULL};
+                                        "prepare", "deliver", "move", "scrub", NULL};
     int32_t task = word(text(step, "task"), tasks);
     spanlog_status status = SPANLOG_STATUS_OK;
     for (uint64_t times = number(step, "times", 1); times > 0 && status >= 0; times--) {

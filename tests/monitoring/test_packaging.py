@@ -42,6 +42,7 @@ def test_the_metrics_are_valid_and_have_all_that_the_rules_name(machine):
     directory.mkdir()
     machine.run("init", "--segment-size=64KiB", f"--directory={directory}")
     machine.append(10, 10)
+    machine.run("scrub")
     machine.run("cursors", "import", "--apply", text='{"offsetTable":{"orders@billing":{0:1}}}')
     leader = machine.serve("--peer-listen=0", "--peer-allow-plain=127.0.0.1")[1]["address"]
     machine.serve("--leader", leader, "--segment-size=64KiB", root=machine.top / "follower")

@@ -186,6 +186,8 @@ pub struct Conditions {
     pub is_evicted: bool,
     /// A file, and the offset of a sector in it that cannot be read, not even through a mapping.
     pub bad_sector: Option<(PathBuf, u64)>,
+    /// Like `bad_sector`, but the cache still has its bytes.
+    pub cached_bad_sector: Option<(PathBuf, u64)>,
     /// A mount point that shows an empty directory of another disk. Open files still work.
     pub unmounted: Option<PathBuf>,
     /// Disks that another program has filled, and their usage in percent.
@@ -728,6 +730,18 @@ impl FaultFile {
         self.disk.enter(operation, &self.path())
     }
 
+    /// Fails if a read of `bytes` at offset `at` touches the `bad` sector.
+    fn check_sector(&self, bad: Option<&(PathBuf, u64)>, at: u64, bytes: &[u8]) -> Result<()> {
+        if let Some((path, sector)) = bad
+            && *path == self.path()
+            && at < sector + SECTOR_BYTES
+            && *sector < at + bytes.len() as u64
+        {
+            return Err(Error::io("read file", path, io::Error::from_raw_os_error(libc::EIO)));
+        }
+        Ok(())
+    }
+
     fn flush(&self, flush: impl FnOnce() -> Result<()>) -> Result<()> {
         if self.failed.load(Ordering::Relaxed) {
             self.disk.plan().flushed_after_failure = Some(self.path());
@@ -825,14 +839,13 @@ impl File for FaultFile {
     fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
         self.enter(Operation::ReadAt)?;
         self.disk.plan().read_bytes += bytes.len() as u64;
-        if let Some((path, sector)) = &self.disk.plan().conditions.bad_sector
-            && *path == self.path()
-            && at < sector + SECTOR_BYTES
-            && *sector < at + bytes.len() as u64
-        {
-            return Err(Error::io("read file", path, io::Error::from_raw_os_error(libc::EIO)));
-        }
+        self.check_sector(self.disk.plan().conditions.bad_sector.as_ref(), at, bytes)?;
         self.inner.read_at(at, bytes)
+    }
+
+    fn read_uncached(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
+        self.check_sector(self.disk.plan().conditions.cached_bad_sector.as_ref(), at, bytes)?;
+        self.read_at(at, bytes)
     }
 
     fn zero(&self, from: u64, to: u64) -> Result<()> {

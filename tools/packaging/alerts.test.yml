@@ -94,6 +94,8 @@ tests:
       - {series: 'spanlog_disk_write_errors_total{directory="/b"}', values: 0 1x19}
       - {series: 'spanlog_directory_slow{directory="/a"}', values: 1x20}
       - {series: 'spanlog_directory_damaged_bytes{directory="/a"}', values: 300x20}
+      - {series: spanlog_scrub_age_seconds, values: 3000x20}
+      - {series: spanlog_scrub_interval_seconds, values: 1000x20}
     promql_expr_test:
       - expr: *firing
         eval_time: 20m
@@ -112,3 +114,4 @@ tests:
           - {labels: '{alertname="SpanlogDiskErrors"}', value: 2}
           - {labels: '{alertname="SpanlogDiskSlow"}', value: 1}
           - {labels: '{alertname="SpanlogRecordsDamaged"}', value: 1}
+          - {labels: '{alertname="SpanlogScrubOverdue"}', value: 1}

@@ -43,7 +43,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.directory }} on {{ $labels.instance }} has had errors
-          description: Check the kernel's log, run `spanlog verify`, and plan to replace the disk.
+          description: Check the kernel's log, run `spanlog scrub`, and plan to replace the disk.
 
       - alert: SpanlogRecordsDamaged
         expr: spanlog_directory_damaged_bytes > 0
@@ -52,6 +52,17 @@ groups:
         annotations:
           summary: "{{ $labels.directory }} on {{ $labels.instance }} has damaged records"
           description: Their messages cannot be read. `spanlog disks` has the remedies.
+
+      # Two intervals can pass between the end of a requested pass and that of the next one.
+      - alert: SpanlogScrubOverdue
+        expr: >-
+          spanlog_scrub_age_seconds > 2.5 * spanlog_scrub_interval_seconds
+          or spanlog_scrub_skipped_bytes > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The log on {{ $labels.instance }} was not scrubbed completely in time
+          description: Damage may go unnoticed. Check `spanlog disks`, and run `spanlog scrub`.
 
       - alert: SpanlogDiskSlow
         expr: avg_over_time(spanlog_directory_slow[1h]) > 0.2

@@ -37,6 +37,7 @@ from .reports import (
     Replication,
     Restoration,
     Role,
+    ScrubReport,
     SegmentReport,
     Thresholds,
     TopicReport,
@@ -76,7 +77,9 @@ _Status = Literal[
     "found", "no_queue", "empty", "too_small", "at_end", "too_large", "removed", "no_match"
 ]
 _QueueEnd = Literal["start", "end"]
-_Task = Literal["flush", "index", "checkpoint", "probe", "clean", "prepare", "deliver", "move"]
+_Task = Literal[
+    "flush", "index", "checkpoint", "probe", "clean", "prepare", "deliver", "move", "scrub"
+]
 
 def destroy(root: _Path, *, directories: Iterable[_Path | Directory] | None = None) -> None: ...
 def verify(
@@ -222,6 +225,7 @@ class Store:
         id_window: _Duration | str | None = None,
         cold_after: _Duration | str | None = None,
         move_rate: int | str | None = None,
+        scrub_interval: _Duration | str | None = None,
         record_checksum: bool | None = None,
         max_body: int | str | None = None,
         store_host: str | None = None,
@@ -449,6 +453,8 @@ class Store:
     def plan_rebalance(self) -> list[Move]: ...
     def rebalance(self) -> None: ...
     def moves(self) -> MoveReport: ...
+    def scrub(self) -> ScrubReport: ...
+    def scrub_progress(self) -> ScrubReport: ...
     def trim(self, before: int) -> int: ...
     def delete_topic(self, topic: str, *, force: bool = False) -> None: ...
     def set_topic_limits(

@@ -454,6 +454,7 @@ class Inspection:
         queues: The queues, ordered by topic and number.
         offline: Ranges of the log that are in offline directories, as positions.
         losses: The messages that are lost or offline. May be empty while the root is offline.
+        scrub: The progress and the results of scrubbing.
         maps: Number of files that are mapped into memory.
         refused: Why appends are refused, if they are.
         unfreed: The likely cause if deleting segments frees no space.
@@ -477,6 +478,7 @@ class Inspection:
     queues: list[QueueReport]
     offline: list[range]
     losses: list[Loss]
+    scrub: ScrubReport
     maps: int
     refused: str | None
     unfreed: str | None
@@ -651,6 +653,7 @@ class Metrics:
             and longer. Each flush counts once.
         watermarks: The watermarks.
         moves: The moves of segments between directories.
+        scrub: The progress and the results of scrubbing.
         cursors: The cursors with their lag.
         directories: The directories with their disk usage.
         root_disk: The disk of the root. While it is offline, cursors and missing messages may be
@@ -687,6 +690,7 @@ class Metrics:
     flush_buckets: list[int]
     watermarks: Watermarks
     moves: MoveReport
+    scrub: ScrubReport
     cursors: list[CursorReport]
     directories: list[DirectoryReport]
     root_disk: DirectoryReport
@@ -786,6 +790,27 @@ class ParkedMessage:
     keys: list[str]
     time: float
     position: int
+
+
+@dataclass(frozen=True, slots=True)
+class Pass:
+    """The latest pass, as it is saved. Times are in milliseconds since 1970.
+
+    Attributes:
+        begun: When it began.
+        total_bytes: The length of the log at that time.
+        remaining: What it has yet to read, in order.
+        skipped_bytes: The bytes that it has given up.
+        last_skipped_bytes: The same for the last pass that has ended.
+        completed: The end of the last pass that has skipped nothing.
+    """
+
+    begun: float
+    total_bytes: int
+    remaining: list[range]
+    skipped_bytes: int
+    last_skipped_bytes: int
+    completed: float | None
 
 
 # The highest threshold in effect on a disk. Each level includes the lower ones.
@@ -1055,6 +1080,35 @@ Role = Literal[
 
 
 @dataclass(frozen=True, slots=True)
+class ScrubReport:
+    """The progress and the results of scrubbing, which reads the whole log in passes to find
+    damage.
+
+    Attributes:
+        age: Milliseconds since the end of the last pass that has skipped nothing, if there was one.
+        interval: The option `scrub_interval` in seconds, unless it turns scrubbing off.
+        total_bytes: Length of the log when the latest pass began, in bytes.
+        remaining_bytes: Number of these bytes that it has yet to read.
+        skipped_bytes: Number of bytes that the last pass that has ended could not check, for
+            example because their disk was offline.
+        damaged_bytes: Total length of the records that are known to be damaged, in bytes. The
+            reports of the directories list them.
+        index_repairs: Number of index entries that were repaired since the store was opened. A
+            rebuild of the key index counts once.
+        index_damage: What is wrong with an index, if one is damaged and not repaired yet.
+    """
+
+    age: float | None
+    interval: float | None
+    total_bytes: int
+    remaining_bytes: int
+    skipped_bytes: int
+    damaged_bytes: int
+    index_repairs: int
+    index_damage: str | None
+
+
+@dataclass(frozen=True, slots=True)
 class SegmentDecision:
     """The decision about one segment.
 
@@ -1177,10 +1231,13 @@ _TIMES = {
     "age_ms": "age",
     "at_ms": "at",
     "backup_age_ms": "backup_age",
+    "begun_ms": "begun",
+    "completed_ms": "completed",
     "due_ms": "due_time",
     "flush_time_us": "flush_time",
     "from_ms": "from_time",
     "hold_age_ms": "hold_age",
+    "interval_ms": "interval",
     "lag_ms": "lag",
     "last_store_ms": "last_store_time",
     "recent_flush_us": "recent_flush",

@@ -12,6 +12,7 @@ use crate::growth::Trend;
 use crate::health::Health;
 use crate::message::time_text;
 use crate::output::counted;
+use crate::scrub;
 use crate::status::{Reports, Status};
 use crate::totals::{Totals, when_full};
 
@@ -124,6 +125,9 @@ fn figures(reports: &Reports, trend: Option<Trend>) -> String {
     let messages = queues.iter().map(|row| row.bounds.max.since(row.bounds.min));
     let messages = HumanCount(messages.fold(0, u64::saturating_add)).to_string();
     figure("messages", &messages, &format!("in {}", counted(queues.len() as u64, "queue")), "");
+    let report = &inspection.scrub;
+    let class = if report.skipped_bytes > 0 { "warning" } else { "" };
+    figure("last scrub", &scrub::age_text(report), &scrub::state_text(report), class);
     out + "</dl>\n"
 }
 

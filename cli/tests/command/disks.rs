@@ -1,6 +1,7 @@
 //! Tests of the health that `disks` reports, and of `disks add`, `remove` and `role`.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::process::Command;
 
 use serde_json::Value;
@@ -156,4 +157,23 @@ fn a_root_that_will_be_full_first_limits_the_headroom_and_is_a_problem() {
     let problems = found["problems"].as_array().unwrap();
     assert!(code == 0 && problems.iter().any(|row| row["kind"] == "root_filling"), "{found}");
     assert!(found["totals"]["headroom_bytes"].as_u64().unwrap() < 4 << 20, "{found}");
+}
+
+#[test]
+fn a_scrub_finds_damage_and_the_reports_show_its_age() {
+    let cli = Cli::filled(2000);
+    assert!(cli.run("inspect").text().contains("scrubbed  never"));
+    assert!(cli.run("scrub").text().contains("0 damaged ranges"));
+    assert!(cli.run("inspect metrics").text().contains("\nspanlog_scrub_age_seconds "));
+    assert!(cli.run("inspect map").text().contains(" ago</b>"));
+
+    let inspection = cli.run("inspect --json").object();
+    let options = Options::new().shared(true);
+    let owner = Store::open(inspection["root"].as_str().unwrap(), options).unwrap();
+    let file = fs::File::options().write(true).open(&owner.segments().unwrap()[0].path).unwrap();
+    file.write_all_at(b"rot", 90).unwrap();
+    let ran = cli.run("scrub --json");
+    let found: Value = serde_json::from_slice(&ran.stdout).unwrap();
+    assert_eq!((ran.code, found["damaged"][0]["range"]["start"].as_u64()), (1, Some(0)));
+    assert_eq!(report(&cli).1["problems"][0]["kind"], "damaged");
 }

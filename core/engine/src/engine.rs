@@ -10,6 +10,7 @@ mod close;
 mod configure;
 pub mod damage;
 pub mod deletions;
+pub(crate) mod entries;
 pub mod expirations;
 pub mod logged_checkpoint;
 pub mod losses;
@@ -52,6 +53,7 @@ use crate::record::{Encoding, UniqueIds};
 ///    `Mover::work` or `Engine::configuring`; `Drives::locks`, which a `ChangeGuard` holds while it
 ///    waits for appends and flushes; `Cleaner::deleting` or `Losses::known`. In a read-only store,
 ///    `ReadOnlyView::worker` comes first of all, and `ReadOnlyView::seen` before `Losses::known`.
+///    `Scrubber::work` is held like `Mover::work`.
 /// 2. The caller's locks that a `Hold` takes, or that are held during an append or a read. The last
 ///    of them is the one that `Changes` takes.
 /// 3. The `Checkpointer`'s `Checkpoints::floors`.
@@ -134,6 +136,8 @@ pub struct Notifiers {
     pub clean: Arc<Notifier>,
     /// Notified as the log grows, and when it begins a segment.
     pub prepare: Arc<Notifier>,
+    /// Notified when a pass is requested, or damage needs more than a brief examination.
+    pub scrub: Arc<Notifier>,
 }
 
 impl Engine {

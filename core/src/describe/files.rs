@@ -250,7 +250,17 @@ fn last_backup(mut element: Element, bytes: &[u8]) -> Option<Element> {
 }
 
 fn damaged_ranges(mut element: Element, bytes: &[u8]) -> Option<Element> {
-    for range in decode_damage(bytes).ok()? {
+    let (ranges, pass) = decode_damage(bytes).ok()?;
+    if let Some(pass) = pass {
+        element.add("scrub_begun_ms", pass.begun_ms);
+        if let Some(completed_ms) = pass.completed_ms {
+            element.add("scrub_completed_ms", completed_ms);
+        }
+        for range in pass.remaining {
+            element.add("unscrubbed", format!("{}..{}", range.start, range.end));
+        }
+    }
+    for range in ranges {
         element.add("positions", format!("{}..{}", range.positions.start, range.positions.end));
         element.add("cause", format!("{:?}", range.cause).to_lowercase());
     }

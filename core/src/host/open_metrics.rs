@@ -63,6 +63,7 @@ impl Collector for Report {
                     write_moves(out, &metrics.moves)?;
                     metrics.replication.iter().try_for_each(|one| write_replication(out, one))?;
                 }
+                write_scrub(out, metrics)?;
                 write_lags(out, metrics)?;
                 write_jobs(out, metrics)?;
                 write_topics(out, &metrics.topics)?;
@@ -132,6 +133,21 @@ fn write_moves(out: &mut Output<'_>, moves: &MoveReport) -> fmt::Result {
     out.counter("moved_bytes", "Bytes moved between directories.", moves.moved_bytes)?;
     out.gauge("move_remaining_bytes", "Bytes that wait to be moved.", moves.remaining_bytes)?;
     out.gauge("move_blocked", "1 if segments cannot be moved.", moves.blocked.is_some().into())
+}
+
+fn write_scrub(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
+    let scrub = &metrics.scrub;
+    if let Some(age_ms) = scrub.age_ms {
+        out.gauge("scrub_age_seconds", "Time since the last complete scrub.", age_ms / 1000)?;
+    }
+    if let Some(interval_ms) = scrub.interval_ms {
+        out.gauge("scrub_interval_seconds", "The option scrub_interval.", interval_ms / 1000)?;
+    }
+    if metrics.is_writer {
+        out.counter("index_repairs", "Repairs of corrupt indexes.", scrub.index_repairs)?;
+    }
+    out.gauge("scrub_remaining_bytes", "Bytes that wait to be scrubbed.", scrub.remaining_bytes)?;
+    out.gauge("scrub_skipped_bytes", "Bytes that the last scrub has skipped.", scrub.skipped_bytes)
 }
 
 fn write_replication(out: &mut Output<'_>, report: &Replication) -> fmt::Result {

@@ -12,6 +12,7 @@ use spanlog_engine::index::consume_queue::Bounds;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::log::Damaged;
 use spanlog_engine::maintenance::mover::MoveReport;
+use spanlog_engine::maintenance::scrub::ScrubReport;
 use spanlog_engine::options::{Role, Thresholds};
 
 use crate::cursor::CursorReport;
@@ -188,6 +189,8 @@ pub struct Inspection {
     pub offline: Vec<Range<Position>>,
     /// The messages that are lost or offline. May be empty while the root is offline.
     pub losses: Vec<Loss>,
+    /// The progress and the results of scrubbing.
+    pub scrub: ScrubReport,
     /// Number of files that are mapped into memory.
     pub maps: usize,
     /// Why appends are refused, if they are.
@@ -274,6 +277,8 @@ pub struct Metrics {
     pub watermarks: Watermarks,
     /// The moves of segments between directories.
     pub moves: MoveReport,
+    /// The progress and the results of scrubbing.
+    pub scrub: ScrubReport,
     /// The cursors with their lag.
     pub cursors: Vec<CursorReport>,
     /// The directories with their disk usage.

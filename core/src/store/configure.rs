@@ -35,6 +35,7 @@ impl LocalStore {
         if !made.is_empty() {
             self.engine.probe();
             self.mover.replan();
+            self.engine.notifiers().scrub.notify_always();
             // This also waits for a deletion that was decided under the old options.
             self.cleaner.apply_capacity();
         }

@@ -18,6 +18,7 @@ use spanlog_engine::log::{Descent, end_incomplete_segment};
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold, clean_step};
 use spanlog_engine::maintenance::loss::announce_losses;
 use spanlog_engine::maintenance::mover::{Mover, move_step};
+use spanlog_engine::maintenance::scrub::{Scrubber, scrub_step};
 use spanlog_engine::options::{Durability, OnDamage};
 use spanlog_engine::read::ReadOnlyView;
 use spanlog_engine::recovery::{Opened, Recovery, Rewind};
@@ -47,6 +48,7 @@ pub struct LocalStore {
     pub cursors: Arc<Cursors>,
     pub(crate) cleaner: Arc<Cleaner>,
     pub(super) mover: Arc<Mover>,
+    pub(super) scrubber: Arc<Scrubber>,
     pub parking: Arc<Parking>,
     pub ids: Arc<Ids>,
     pub limited: Arc<LimitedTopics>,
@@ -225,6 +227,7 @@ impl LocalStore {
             replica: Replica::new(&cleaner, grants, &engine, &journal, options, set_fenced),
             cleaner,
             mover: Arc::new(Mover::new(&engine)),
+            scrubber: Arc::new(Scrubber::new(&engine)),
             workers: Mutex::new(Workers::new(engine.root(), engine.clock(), engine.log().status())),
             steps: Mutex::default(),
             view: engine.options().read_only.then(|| Arc::new(ReadOnlyView::new(&engine))),
@@ -254,7 +257,7 @@ impl LocalStore {
                 Task::Checkpoint => true,
                 Task::Probe => engine.has_calm_disks(),
                 Task::Move => mover.report().remaining_segments == 0,
-                Task::Index | Task::Clean | Task::Prepare | Task::Deliver => false,
+                Task::Index | Task::Clean | Task::Prepare | Task::Deliver | Task::Scrub => false,
             };
             workers.add(task.name(), self.notifier(task), self.step(task), only_polls);
         }
@@ -320,6 +323,7 @@ impl LocalStore {
                 self.with_reload(self.with_expiry(clean_step(Arc::clone(&self.cleaner))))
             }
             Task::Prepare => prepare_step(engine),
+            Task::Scrub => scrub_step(Arc::clone(&self.scrubber)),
             Task::Deliver => {
                 let cleaner = Arc::clone(&self.cleaner);
                 let mut deliver = self.parking.step();
@@ -357,6 +361,7 @@ impl LocalStore {
             Task::Prepare => &notifiers.prepare,
             Task::Deliver => self.parking.notifier(),
             Task::Move => &self.mover.notifier,
+            Task::Scrub => &notifiers.scrub,
         }
     }
 
@@ -374,6 +379,7 @@ impl LocalStore {
             view.stop();
         }
         self.mover.close();
+        self.scrubber.close();
         self.cleaner.close();
         self.cleaner.note_clock_step();
         self.cursors.save_clock_step();

@@ -1,11 +1,13 @@
-//! Background work that a caller requests: flushing, indexing and cleaning.
+//! Background work that a caller requests: flushing, indexing, scrubbing and cleaning.
 
 use std::time::Duration;
 
 use spanlog_engine::directory::retention::CleanPlan;
 use spanlog_engine::engine::backfill::finish_backfill;
+use spanlog_engine::engine::damage::{load_damage, review_damage};
 use spanlog_engine::error::Result;
 use spanlog_engine::maintenance::cleaner::DeletedSegment;
+use spanlog_engine::maintenance::scrub::{Pace, ScrubReport, report_scrub, request_scrub};
 
 use crate::store::LocalStore;
 
@@ -31,6 +33,28 @@ impl LocalStore {
     pub(crate) fn wait_keys_indexed(&self) -> Result<()> {
         self.engine.check_open()?;
         self.engine.wait_keys_indexed()
+    }
+
+    pub(crate) fn scrub(&self) -> Result<ScrubReport> {
+        self.engine.check_writable()?;
+        let log = self.engine.log();
+        if let Err(error) = log.flush_to(log.appended()) {
+            log::debug!("the scrub leaves out the records that cannot be flushed: {error}");
+        }
+        self.engine.index_if_possible();
+        let ticket = request_scrub(&self.engine, Pace::Full);
+        while !self.scrubber.has_served(ticket) {
+            self.check_waiting("scrub")?;
+            self.scrubber.wait();
+        }
+        review_damage(&self.engine);
+        self.scrub_progress()
+    }
+
+    pub(crate) fn scrub_progress(&self) -> Result<ScrubReport> {
+        self.engine.check_open()?;
+        load_damage(&self.engine);
+        Ok(report_scrub(&self.engine))
     }
 
     pub(crate) fn clean(&self, retention: Option<Duration>) -> Result<Vec<DeletedSegment>> {

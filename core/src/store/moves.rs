@@ -53,14 +53,19 @@ impl LocalStore {
         Ok(self.mover.report())
     }
 
+    /// Fails if a caller should stop waiting for the background `work`.
+    pub(super) fn check_waiting(&self, work: &str) -> Result<()> {
+        if is_interrupted() {
+            let text = format!("the call was interrupted; the store continues to {work}");
+            return Err(Error::new(ErrorKind::Unresponsive, text));
+        }
+        self.engine.check_open()?;
+        self.engine.log().status().check_not(LogState::Poisoned)
+    }
+
     fn wait_for_moves(&self, is_done: impl Fn() -> Result<bool>) -> Result<()> {
         while !is_done()? {
-            if is_interrupted() {
-                let text = "the call was interrupted; the store continues to move segments";
-                return Err(Error::new(ErrorKind::Unresponsive, text));
-            }
-            self.engine.check_open()?;
-            self.engine.log().status().check_not(LogState::Poisoned)?;
+            self.check_waiting("move segments")?;
             self.mover.wait();
         }
         Ok(())

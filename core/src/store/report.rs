@@ -12,6 +12,7 @@ use spanlog_engine::files::segment::Segment;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::maintenance::cleaner::DeletedSegment;
 use spanlog_engine::maintenance::loss::{offline_positions, report_losses, why_still_needed};
+use spanlog_engine::maintenance::scrub::report_scrub;
 use spanlog_engine::read::MOVED_TOPIC;
 use spanlog_engine::read::retry_reading;
 use spanlog_engine::record::is_system_topic;
@@ -131,6 +132,7 @@ impl LocalStore {
             queues: self.readable_queues(),
             offline: offline_positions(&self.engine),
             losses: self.unless_root_fails(self.known_losses())?,
+            scrub: report_scrub(&self.engine),
             maps: self.engine.budget().in_use(),
             refused: self.engine.log().status().missing_end().map(str::to_owned).or(refused),
             unfreed: self.cleaner.describe_unfreed(),
@@ -181,6 +183,7 @@ impl LocalStore {
             flush_buckets,
             watermarks: self.watermarks()?,
             moves: self.mover.report(),
+            scrub: report_scrub(engine),
             replication: if self.replica.is_replicated() {
                 Some(self.replica.report()?)
             } else {

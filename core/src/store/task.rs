@@ -26,7 +26,11 @@ pub enum Task {
     /// Moves segments to other directories, a part of one per run. In a new root, also indexes one
     /// of the older segments.
     Move,
+    /// Reads a piece of the log from each disk for which one is due, to find damage. Also repairs
+    /// the indexes.
+    Scrub,
 }
 
 choices!(Task, "task": Flush = "flush", Index = "index", Checkpoint = "checkpoint",
-    Probe = "probe", Clean = "clean", Prepare = "prepare", Deliver = "deliver", Move = "move");
+    Probe = "probe", Clean = "clean", Prepare = "prepare", Deliver = "deliver", Move = "move",
+    Scrub = "scrub");

@@ -16,7 +16,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::{
     EntryFiles, GapLimit, INDEX_ENTRY_BYTES, IndexEntry, Queues, needs_rebuild,
 };
-use spanlog_engine::record::{DELAY_TOPIC, MessageView};
+use spanlog_engine::record::MessageView;
 
 use crate::finding::{Finding, FindingKind};
 use crate::verify::report::Report;
@@ -58,7 +58,6 @@ struct QueueScan {
     /// The queue is a light message queue (LMQ) of RocketMQ. Its entries point to records of other
     /// topics, and these records do not name the queue.
     is_lmq: bool,
-    is_delay: bool,
     /// Whether records must have entries in this queue.
     is_checked: bool,
     /// One past the offset of the last record.
@@ -148,9 +147,8 @@ impl QueueAudit {
 }
 
 /// Returns true for a placeholder that the store has yet to replace.
-fn is_pending(raw: [u8; 20], report: &Report) -> bool {
-    IndexEntry::decode(&raw)
-        .is_some_and(|one| one.is_placeholder() && report.is_bridged(one.position))
+fn is_pending(entry: IndexEntry, report: &Report) -> bool {
+    entry.is_placeholder() && report.is_bridged(entry.position)
 }
 
 /// Opens the files of a queue. A writer may create and delete some while they are listed, so an
@@ -174,7 +172,6 @@ impl QueueScan {
             dir,
             files: None,
             is_lmq: topic.starts_with("%LMQ%"),
-            is_delay: topic == DELAY_TOPIC,
             is_checked: true,
             next: None,
             buffer: Vec::new(),
@@ -237,7 +234,8 @@ impl QueueScan {
             // Reading the file has just failed.
             return Ok(());
         }
-        let matches = raw.is_some_and(|raw| self.matches(raw, view) || is_pending(raw, report));
+        let entry = raw.and_then(|raw| IndexEntry::decode(&raw));
+        let matches = entry.is_some_and(|entry| entry.describes(view) || is_pending(entry, report));
         if matches && next == Some(offset) {
             self.next = Some(offset + 1);
             return Ok(());
@@ -273,19 +271,6 @@ impl QueueScan {
             self.next = Some(offset + 1);
         }
         Ok(())
-    }
-
-    /// Compares an entry with its record.
-    ///
-    /// Two kinds of tag codes are ignored: those in the delay topic, which are times that depend on
-    /// the broker's delay levels, and those far below all hashes, which refer to data that RocketMQ
-    /// stores elsewhere.
-    fn matches(&self, raw: [u8; 20], view: &MessageView<'_>) -> bool {
-        let expected = IndexEntry::of(view, &[]);
-        let Some(found) = IndexEntry::decode(&raw) else { return false };
-        let ignores_tag = self.is_delay || found.tag_code < i64::from(i32::MIN);
-        let tag_code = if ignores_tag { expected.tag_code } else { found.tag_code };
-        IndexEntry { tag_code, ..found } == expected
     }
 
     /// Checks entries without a record. `next` is the entry of the first record after them.

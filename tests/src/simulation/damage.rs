@@ -315,11 +315,7 @@ fn read_and_close(world: &mut World, path: &Path) -> Checked {
             world.note(format!("  {error}"));
             ensure!(Damage, error.path().is_some(), "the error names no file: {error}");
             let is_reported = health::alarm(&world.owner().inspect()?).is_some();
-            if !is_reported && is_queue {
-                world.excuse("corrupt-queue-seems-healthy");
-            } else {
-                ensure!(Damage, is_reported, "the store seems healthy after {error}");
-            }
+            ensure!(Damage, is_reported, "the store seems healthy after {error}");
         }
         Err(Stop::Failed(error)) => world.check_error_has_cause(&error)?,
         Err(Stop::Violated(Answers, _)) if is_key_index && world.check_reads(0).is_ok() => {
@@ -327,9 +323,16 @@ fn read_and_close(world: &mut World, path: &Path) -> Checked {
         }
         Err(Stop::Violated(Survival | Parked, _)) if is_queue && has_gaps => {
             Answers.require("read the other queues", check_other_queues(world, path))?;
-            return Err(Stop::KnownFault("corrupt-index-hides-messages"));
+            world.excuse("corrupt-index-hides-messages");
         }
         outcome => Answers.require(&format!("read after {path:?} has changed"), outcome)?,
+    }
+    if is_key_index || is_queue {
+        world.owner().scrub()?;
+        match world.check_handle(0) {
+            Err(Stop::Failed(error)) => world.check_error_has_cause(&error)?,
+            outcome => Answers.require("read after a scrub", outcome)?,
+        }
     }
     world.close().map(drop)
 }

@@ -87,6 +87,7 @@ fn check_disks(world: &World, inspection: &Inspection) -> Checked {
 pub fn alarm(inspection: &Inspection) -> Option<String> {
     let mut reasons = vec![inspection.poisoned.clone(), inspection.refused.clone()];
     reasons.push(inspection.journal_damage.clone());
+    reasons.push(inspection.scrub.index_damage.clone());
     for disk in inspection.directories.iter().chain([&inspection.root_disk]) {
         reasons.extend([disk.offline.clone(), disk.recent_error.clone()]);
         reasons.extend(disk.damaged.iter().map(|damaged| Some(format!("{damaged:?}"))));

@@ -15,6 +15,7 @@
 //! | `topics.rs`, `deletion.rs` | the retention and the quota of topics, and deleting them |
 //! | `faults.rs`, `damage.rs` | what happens to a running store, and to the files of a closed one |
 //! | `loss.rs` | abandoning a disk while the store runs, and restoring its messages |
+//! | `scrub.rs` | what a scrub finds |
 //! | `view.rs`, `model.rs` | what a store contains, and what it may contain |
 //! | `overlap.rs` | operations in the middle of another one |
 //! | `guarantees.rs`, `liveness.rs`, `health.rs`, `space.rs` | the checks |
@@ -43,6 +44,7 @@ mod operations;
 mod overlap;
 mod policy;
 mod run;
+mod scrub;
 mod space;
 mod state;
 mod summary;

@@ -17,7 +17,7 @@ use super::view::{LIMITS, read_state};
 use super::world::{HOUR_MS, World};
 use super::{
     Fault, administration, deletion, health, ids, jobs, listed, loss, maintenance, moves, policy,
-    space, state, topics,
+    scrub, space, state, topics,
 };
 
 listed! {
@@ -79,6 +79,8 @@ listed! {
         LoseDisk,
         /// Verifies the open store.
         Verify,
+        /// Scrubs the open store.
+        Scrub,
         /// Stops the store and repairs it.
         Repair,
         /// Closes the store and opens it again.
@@ -130,6 +132,7 @@ impl Operation {
             Self::Restore => maintenance::restore(world),
             Self::LoseDisk => loss::lose_and_restore(world),
             Self::Verify => maintenance::verify_while_busy(world),
+            Self::Scrub => scrub::scrub(world),
             Self::Repair => maintenance::stop_and_repair(world),
             Self::Reopen => space::reopen(world),
             Self::Clients => maintenance::change_clients(world),
@@ -379,7 +382,8 @@ pub fn flush(world: &mut World) -> Checked {
 }
 
 fn run_tasks(world: &mut World) -> Checked {
-    let tasks = [Task::Flush, Task::Index, Task::Checkpoint, Task::Probe, Task::Prepare];
+    let tasks =
+        [Task::Flush, Task::Index, Task::Checkpoint, Task::Probe, Task::Prepare, Task::Scrub];
     for _ in 0..world.rng.usize(1..6) {
         let task = tasks[world.rng.usize(..tasks.len())];
         world.note(format!("  {task:?}"));

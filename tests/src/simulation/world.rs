@@ -580,6 +580,7 @@ fn random_options(rng: &mut Rng) -> Options {
         .prefault(rng.u64(..10_000))
         .checkpoint_bytes(if rng.clone().u32(..4) == 0 { 256 << 10 } else { 0 })
         .move_rate(0)
+        .scrub_interval(Duration::from_secs(60))
         .id_window(Duration::from_secs(100 * 3600))
         .cold_after(Duration::from_secs(if rng.clone().bool() { 0 } else { 60 }))
         .background(false)

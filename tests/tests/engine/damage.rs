@@ -554,8 +554,7 @@ fn a_probe_examines_a_bounded_part_of_the_log() {
     let before = machine.disk.count(Operation::ReadAt);
     store.run(Task::Probe).unwrap();
     // Each read has 64 KiB, and other steps read 8 MiB.
-    known_fault(
-        "examination-holds-up-the-probe",
-        machine.disk.count(Operation::ReadAt) - before <= 128,
-    );
+    assert!(machine.disk.count(Operation::ReadAt) - before <= 128);
+    store.run(Task::Scrub).unwrap();
+    assert!(damaged(&store)[0].range.end.get() > 9 << 20);
 }

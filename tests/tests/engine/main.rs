@@ -54,6 +54,7 @@ mod repair;
 mod replication;
 mod reserved_offsets;
 mod saved_files;
+mod scrub;
 mod short_topics;
 mod sick_disks;
 mod sick_root;

@@ -23,6 +23,7 @@ const LOCKS_OF_THE_ENGINE: Record = &[
     (1, "appends write manifests too, and cannot wait for a change of the directories"),
     (1, "no flush may protect a page during a store that must not fault"),
     (1, "durable appends ask which records a failover has left behind"),
+    (1, "callers without background threads run the step of the scrub, as does closing"),
 ];
 const KINDS_OF_FILES: Record = &[
     (24, BASELINE),
@@ -31,12 +32,16 @@ const KINDS_OF_FILES: Record = &[
     (2, "after a crash, the log continues without the disk of its end"),
     (1, "damage that was found is still reported after a restart"),
 ];
-const OPTIONS: Record =
-    &[(74, BASELINE), (2, "reading without a copy is a choice, because it risks SIGBUS")];
+const OPTIONS: Record = &[
+    (74, BASELINE),
+    (2, "reading without a copy is a choice, because it risks SIGBUS"),
+    (1, "the time for a scrub depends on the disks"),
+];
 const C_FUNCTIONS: Record = &[
     (129, BASELINE),
-    (1, "every language can make a backup"),
     (3, "topics have limits, a report, and errors of their own"),
+    (2, "a scrub can be started and watched"),
+    (1, "every language can make a backup"),
 ];
 
 /// A type with more methods does several jobs.

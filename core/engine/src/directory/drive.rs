@@ -399,7 +399,7 @@ impl Drive {
     }
 
     /// Starts `work`, on another thread if the store can work without this disk.
-    pub(super) fn start<T: Send + 'static>(
+    pub(crate) fn start<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Pending<T> {
@@ -688,7 +688,7 @@ fn no_answer(symptom: Symptom) -> Sickness {
 
 impl<T> Pending<T> {
     /// Waits for one slice. Returns the outcome if the call has returned.
-    fn poll(&self, time: Duration) -> Option<Result<T>> {
+    pub(crate) fn poll(&self, time: Duration) -> Option<Result<T>> {
         match self.drive.machine.pool.receive(&self.outcome, time) {
             Ok(outcome) => Some(outcome),
             Err(RecvTimeoutError::Timeout) => None,

@@ -441,6 +441,12 @@ pub trait File: Send + Sync + Debug {
     /// Fills `bytes` from offset `at`.
     fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()>;
 
+    /// Like [`File::read_at`], but asks the device and leaves the cache as it is, if the file
+    /// system can do that. Requires: no other thread uses this handle.
+    fn read_uncached(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
+        self.read_at(at, bytes)
+    }
+
     /// Asks the operating system to drop the durable pages of `range` from its cache, so that the
     /// next read gets them from the device.
     fn drop_cache(&self, _range: Range<u64>) {}

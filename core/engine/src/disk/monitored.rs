@@ -264,6 +264,10 @@ impl File for MonitoredFile {
         self.monitor.observe(Access::Read, self.file.read_at(at, bytes))
     }
 
+    fn read_uncached(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
+        self.monitor.observe(Access::Read, self.file.read_uncached(at, bytes))
+    }
+
     fn drop_cache(&self, range: Range<u64>) {
         self.file.drop_cache(range);
     }

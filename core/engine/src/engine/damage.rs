@@ -1,37 +1,41 @@
 //! Keeps the list of damage in agreement with the log, saves it and reports it (decision 119).
 
+use std::ops::Range;
 use std::path::PathBuf;
 
+use crate::base::offsets::Position;
 use crate::directory::BoundedRoot;
 use crate::disk::Disk;
 use crate::engine::Engine;
-use crate::error::Result;
+use crate::engine::entries::review_entries;
+use crate::error::{ErrorKind, Result};
 use crate::files::{DAMAGE, is_unreadable, private_dir};
-use crate::log::{DamageCause, Damaged, LogState, examine};
+use crate::log::{DamageCause, Damaged, Effort, LogState, examine_with};
 
 /// A review begins no examination after this time, in milliseconds. The next one continues.
 const REVIEW_MS: i64 = 500;
 
 /// Examines the suspects and the ranges that are due, and forgets those that the log no longer has.
 pub fn review_damage(engine: &Engine) {
+    let has_scrub_thread = engine.options.background && !engine.options.read_only;
+    review(engine, if has_scrub_thread { Effort::Brief } else { Effort::Patient });
+}
+
+/// Like [`review_damage`], but always leaves the long examinations to the scrub.
+pub(crate) fn review_briefly(engine: &Engine) {
+    review(engine, Effort::Brief);
+}
+
+fn review(engine: &Engine, effort: Effort) {
     let log = &engine.log;
-    if let Err(error) = load(engine) {
-        log::debug!("cannot read the list of damage yet: {error}");
-    }
+    load_damage(engine);
     let start_ms = engine.clock.steady_ms();
     while engine.clock.steady_ms() - start_ms < REVIEW_MS
         && let Some(positions) = log.damage.next_due(start_ms)
     {
-        let began_ms = engine.clock.steady_ms();
-        let took_ms = match examine(log, positions.clone(), &mut |_| {}) {
-            Ok(()) => engine.clock.steady_ms() - began_ms,
-            Err(error) => {
-                log::debug!("cannot examine the records at {}: {error}", positions.start);
-                0
-            }
-        };
-        log.damage.postpone(&positions, engine.clock.steady_ms(), took_ms);
+        examine_due(engine, &positions, effort);
     }
+    review_entries(engine);
     let reader = log.reader();
     let knows_end = !log.status.is(LogState::EndMissing);
     log.damage.forget(|position| {
@@ -44,8 +48,30 @@ pub fn review_damage(engine: &Engine) {
     }
 }
 
+/// Examines a suspect or a listed range, and sets the time of its next examination.
+pub(crate) fn examine_due(engine: &Engine, positions: &Range<Position>, effort: Effort) {
+    let log = &engine.log;
+    let began_ms = engine.clock.steady_ms();
+    let mut took_ms = 0;
+    match examine_with(log, positions, effort, &mut |_| {}) {
+        Ok(_) => took_ms = engine.clock.steady_ms() - began_ms,
+        Err(error) if error.kind() == ErrorKind::Unresponsive => {
+            log.damage.defer(positions);
+            engine.notifiers.scrub.notify_always();
+        }
+        Err(error) => log::debug!("cannot examine the records at {}: {error}", positions.start),
+    }
+    log.damage.postpone(positions, engine.clock.steady_ms(), took_ms);
+}
+
 /// Reads the file once. A read-only store follows it, and leaves its examination to the writer:
 /// monitoring must not read a bad sector at each scrape.
+pub fn load_damage(engine: &Engine) {
+    if let Err(error) = load(engine) {
+        log::debug!("cannot read the list of damage yet: {error}");
+    }
+}
+
 fn load(engine: &Engine) -> Result<()> {
     let is_writer = !engine.options.read_only;
     if is_writer && engine.log.damage.is_loaded() || !has_root(engine) {

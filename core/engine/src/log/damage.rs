@@ -4,7 +4,7 @@
 //! error may pass. `examine.rs` reads the bytes again, and nothing else lists or clears a range.
 
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,9 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::envelope::{self, Kind};
+use crate::log::scrubbed::{EntryName, EntryState, Pass, Scrubbed, sum_lengths};
 use crate::log::{Suspect, Suspects};
+use crate::record::MessageView;
 
 /// With more ranges than this, the closest ones of a segment are joined. Further suspects are
 /// forgotten, and readers report them again.
@@ -21,11 +23,11 @@ const MAX_RANGES: usize = 1024;
 
 /// The pause between two examinations of a range doubles up to a limit. In milliseconds.
 const FIRST_PAUSE_MS: i64 = 1000;
-const MAX_PAUSE_MS: i64 = 60_000;
+pub(crate) const MAX_PAUSE_MS: i64 = 60_000;
 
 /// A hard disk may need seconds to give up on a sector, and serves nothing else meanwhile. So the
 /// pause is at least this multiple of the time that the last examination took.
-const REST_FACTOR: i64 = 100;
+pub(crate) const REST_FACTOR: i64 = 100;
 
 /// Why a range is damaged. The order is on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -43,6 +45,12 @@ pub struct DamagedRange {
     pub positions: Range<Position>,
     /// What is wrong with them.
     pub cause: DamageCause,
+}
+
+/// Knows what the records were like when they were indexed.
+pub(crate) trait Witness: Send + Sync {
+    /// Returns true if a field that no checksum covers has changed since then.
+    fn contradicts(&self, view: &MessageView<'_>) -> bool;
 }
 
 #[derive(Debug)]
@@ -64,12 +72,15 @@ struct State {
     saved: Option<Vec<u8>>,
     /// Records have left the list, and their consumers do not know yet.
     has_shrunk: bool,
+    scrub: Scrubbed,
 }
 
 /// That list. Thread-safe.
 #[derive(Debug, Default)]
 pub struct DamageList {
     state: Mutex<State>,
+    /// Set once the store is recovered.
+    pub(crate) witness: OnceLock<Weak<dyn Witness>>,
     /// Wakes the step that examines suspects and saves the list.
     pub(crate) notifier: Arc<Notifier>,
     /// Set by a caller that repairs corrupt records.
@@ -90,6 +101,39 @@ impl DamageList {
             state.suspected.push(positions);
             self.notifier.notify_always();
         }
+    }
+
+    /// Has an index entry checked, and repaired if it is corrupt. Uses no disk.
+    pub(crate) fn suspect_entry(&self, name: EntryName) {
+        let entries = &mut self.state.lock().scrub.entries;
+        if entries.len() < MAX_RANGES && !entries.contains_key(&name) {
+            entries.insert(name, EntryState::Suspected);
+            self.notifier.notify_always();
+        }
+    }
+
+    /// Leaves the examination of `positions` to the scrub.
+    pub(crate) fn defer(&self, positions: &Range<Position>) {
+        let deferred = &mut self.state.lock().scrub.deferred;
+        if deferred.len() < MAX_RANGES && !deferred.iter().any(|known| covers(known, positions)) {
+            deferred.push(positions.clone());
+        }
+    }
+
+    pub(super) fn has_any_in(&self, positions: &Range<Position>) -> bool {
+        self.state.lock().listed.iter().any(|listed| overlap(&listed.range.positions, positions))
+    }
+
+    /// Returns true if `position` is damaged, or waits for a long examination.
+    pub(crate) fn is_doubtful(&self, position: Position) -> bool {
+        let mut state = self.state.lock();
+        state.find(position).is_some()
+            || state.scrub.deferred.iter().any(|deferred| deferred.contains(&position))
+    }
+
+    /// Calls `access`, which must use no disk and no lock, with the state of the scrub.
+    pub(crate) fn with_scrub<T>(&self, access: impl FnOnce(&mut Scrubbed) -> T) -> T {
+        access(&mut self.state.lock().scrub)
     }
 
     /// Has all ranges examined again, because their bytes may have changed.
@@ -152,6 +196,7 @@ impl DamageList {
     ) {
         let mut state = self.state.lock();
         state.suspected.retain(|suspected| !covers(examined, suspected));
+        state.scrub.deferred.retain(|deferred| !covers(examined, deferred));
         let is_examined = |listed: &mut Listed| overlap(&listed.range.positions, examined);
         let mut old: Vec<_> = state.listed.extract_if(.., is_examined).collect();
         let mut new = Vec::new();
@@ -199,8 +244,13 @@ impl DamageList {
 
     /// Adds the ranges of a file with these `bytes`, to be examined at `due_ms`.
     pub(crate) fn load(&self, bytes: Vec<u8>, due_ms: Option<i64>, segment_len: u64) {
-        let mut ranges = decode_damage(&bytes).unwrap_or_default();
+        let (mut ranges, pass) = decode_damage(&bytes).unwrap_or_default();
         let mut state = self.state.lock();
+        // A writer may have a later pass by now.
+        if let Some(pass) = pass.filter(|_| due_ms.is_none() || state.scrub.pass.is_none()) {
+            state.scrub.remaining_bytes = sum_lengths(&pass.remaining);
+            state.scrub.pass = Some(pass);
+        }
         state.saved = Some(bytes);
         state.listed.retain(|listed| listed.due_ms.is_some());
         ranges.retain(|DamagedRange { positions, .. }| {
@@ -216,8 +266,10 @@ impl DamageList {
     /// Calls `write` with the new content of the file, if that was loaded and has changed.
     pub(crate) fn save(&self, write: impl FnOnce(&[u8]) -> Result<()>) -> Result<()> {
         let ranges = self.ranges();
+        let pass = self.state.lock().scrub.pass.clone();
+        let is_empty = ranges.is_empty() && pass.is_none();
         let bytes =
-            if ranges.is_empty() { Vec::new() } else { envelope::encode(Kind::Damage, &ranges) };
+            if is_empty { Vec::new() } else { envelope::encode(Kind::Damage, &(ranges, pass)) };
         if self.state.lock().saved.as_ref().is_some_and(|saved| *saved != bytes) {
             write(&bytes)?;
             self.state.lock().saved = Some(bytes);
@@ -253,7 +305,7 @@ impl State {
 
 impl DamagedRange {
     pub(super) fn extend_over(&mut self, next: &Self) {
-        self.positions.end = next.positions.end;
+        self.positions.end = self.positions.end.max(next.positions.end);
         self.cause = self.cause.max(next.cause);
     }
 }
@@ -270,16 +322,22 @@ pub(super) fn overlap<T: Ord>(one: &Range<T>, other: &Range<T>) -> bool {
 ///
 /// # Errors
 /// `Corrupt` or `Version`.
-pub fn decode_damage(bytes: &[u8]) -> Result<Vec<DamagedRange>> {
-    let ranges: Vec<DamagedRange> = envelope::decode(Kind::Damage, bytes)?;
+pub fn decode_damage(bytes: &[u8]) -> Result<(Vec<DamagedRange>, Option<Pass>)> {
+    let (ranges, pass): (Vec<DamagedRange>, Option<Pass>) = envelope::decode(Kind::Damage, bytes)?;
+    check_order(ranges.iter().map(|range| &range.positions))?;
+    check_order(pass.iter().flat_map(|pass| &pass.remaining))?;
+    Ok((ranges, pass))
+}
+
+fn check_order<'a>(ranges: impl Iterator<Item = &'a Range<Position>>) -> Result<()> {
     let mut end = Position::ZERO;
-    for DamagedRange { positions, .. } in &ranges {
+    for positions in ranges {
         if positions.start < end || positions.is_empty() || positions.end > Position::MAX_STORED {
             return Err(Error::new(ErrorKind::Corrupt, "the list of damage has an invalid range"));
         }
         end = positions.end;
     }
-    Ok(ranges)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -293,11 +351,23 @@ mod tests {
 
     #[test]
     fn the_encoding_is_pinned_and_checked() {
-        let bytes = envelope::encode(Kind::Damage, &vec![range(5, 300)]);
-        assert_eq!(bytes[4..bytes.len() - 4], [12, 1, 0, 0, 0, 5, 1, 5, 0xac, 2, 1]);
-        assert_eq!(decode_damage(&bytes).unwrap(), [range(5, 300)]);
+        let pass = |ranges: &[DamagedRange]| Pass {
+            begun_ms: 1,
+            total_bytes: 9,
+            remaining: ranges.iter().map(|range| range.positions.clone()).collect(),
+            skipped_bytes: 3,
+            last_skipped_bytes: 4,
+            completed_ms: Some(3),
+        };
+        let content = (vec![range(5, 300)], Some(pass(&[range(7, 8)])));
+        let bytes = envelope::encode(Kind::Damage, &content);
+        assert_eq!(bytes[4..15], [12, 1, 0, 0, 0, 15, 1, 5, 0xac, 2, 1]);
+        assert_eq!(bytes[15..bytes.len() - 4], [1, 2, 9, 1, 7, 8, 3, 4, 1, 6]);
+        assert_eq!(decode_damage(&bytes).unwrap(), content);
         for bad in [vec![range(5, 5)], vec![range(5, 9), range(8, 10)], vec![range(0, u64::MAX)]] {
-            assert!(decode_damage(&envelope::encode(Kind::Damage, &bad)).is_err());
+            for content in [(Vec::new(), Some(pass(&bad))), (bad, None)] {
+                assert!(decode_damage(&envelope::encode(Kind::Damage, &content)).is_err());
+            }
         }
     }
 

@@ -1,12 +1,13 @@
 //! Finds out exactly which records of a range are damaged, and updates the list of damage.
 
 use std::ops::Range;
+use std::sync::{Arc, Weak};
 
 use crate::base::offsets::Position;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
-use crate::log::damage::{DamageCause, DamagedRange};
-use crate::log::sectors::Sectors;
+use crate::log::damage::{DamageCause, DamagedRange, Witness};
+use crate::log::sectors::{Limit, Sectors};
 use crate::record::{
     Content, MessageView, PADDING_BYTES, SIZE_PREFIX_BYTES, Search, check_size, classify,
     is_padding,
@@ -14,6 +15,25 @@ use crate::record::{
 
 /// Bytes that are read at a time.
 const CHUNK_BYTES: u64 = 64 << 10;
+
+/// The same within a long range. Without the cache, the system does not read ahead.
+const LONG_CHUNK_BYTES: u64 = 1 << 20;
+
+/// The limits of a brief examination.
+const BRIEF_BYTES: u64 = 4 << 20;
+const BRIEF_MS: i64 = 1000;
+
+/// How far an examination goes. One that gives up fails with `Unresponsive`, and may be repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effort {
+    /// It gives up after a few megabytes, or a second.
+    Brief,
+    /// It gives up if the store is being closed.
+    Patient,
+    /// Like `Patient`, but it only reads the device. The others read what readers get, and ask
+    /// the device too before they clear a range.
+    Scrub,
+}
 
 /// Reads the records that overlap `positions`, as far as they are in one segment. Calls `visit` for
 /// the valid ones that begin there, and lists the others. No record has to begin at the start.
@@ -25,20 +45,47 @@ pub fn examine(
     positions: Range<Position>,
     visit: &mut dyn FnMut(&MessageView<'_>),
 ) -> Result<()> {
-    let reader = log.reader();
-    let (segment, part) = reader.file_at(positions.start)?;
-    if positions.start >= reader.end() {
-        return Ok(());
+    match examine_with(log, &positions, Effort::Patient, visit) {
+        Err(error) if error.kind() == ErrorKind::Unresponsive => {
+            let offline = Error::new(ErrorKind::Offline, error.message());
+            Err(offline.with_offset(positions.start.get()))
+        }
+        outcome => outcome.map(drop),
     }
-    let sectors = Sectors::new(&log.directories, segment);
-    let mut examiner = Examiner::new(sectors, part.start..part.end.min(reader.end()));
-    let (examined, mut found) = examiner.run(&positions, visit)?;
+}
+
+/// Like [`examine`]. Returns the position at which the next examination can continue.
+pub(crate) fn examine_with(
+    log: &Log,
+    positions: &Range<Position>,
+    effort: Effort,
+    visit: &mut dyn FnMut(&MessageView<'_>),
+) -> Result<Position> {
+    let mut examiner = Examiner::at(log, positions.start, effort)?;
+    if positions.start >= examiner.base + examiner.part.end {
+        return Ok(positions.end);
+    }
+    examiner.witness = log.damage.witness.get().and_then(Weak::upgrade);
+    let (mut examined, mut found) = examiner.run(positions, visit)?;
+    // A good page in the cache may hide a bad one on the device.
+    if effort != Effort::Scrub && log.damage.has_any_in(&examined) {
+        examiner.bypass_cache(log);
+        let (_, more) = examiner.run(positions, &mut |_| {})?;
+        found.extend(more);
+        found.sort_by_key(|range| range.positions.start);
+        for DamagedRange { positions, .. } in &found {
+            examined = examined.start.min(positions.start)..examined.end.max(positions.end);
+        }
+    }
+    let segment = &examiner.sectors.segment;
     if segment.is_moved() {
         let text = "the segment has moved while it was examined";
-        return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
+        let is_replaced = !Arc::ptr_eq(log.reader().file_at(positions.start)?.0, segment);
+        let kind = if is_replaced { ErrorKind::Unresponsive } else { ErrorKind::Offline };
+        return Err(Error::new(kind, text).at(segment.path()));
     }
     found.dedup_by(|next, range| {
-        let is_adjacent = range.positions.end == next.positions.start;
+        let is_adjacent = range.positions.end >= next.positions.start;
         if is_adjacent {
             range.extend_over(next);
         }
@@ -49,7 +96,19 @@ pub fn examine(
         log::warn!("the records at {start}..{end} are damaged: {}", segment.path().display());
     }
     log.damage.replace(&examined, &found, segment.len_bytes());
-    Ok(())
+    Ok(examined.end)
+}
+
+/// Returns the store time of the first record that the opening has found, if that can be read.
+pub(crate) fn first_store_ms(log: &Log) -> Option<i64> {
+    let snapshot = log.snapshot();
+    let (_, part) =
+        snapshot.file_from(log.start()).filter(|(_, part)| part.start < log.found_end)?;
+    let mut examiner = Examiner::at(log, part.start, Effort::Scrub).ok()?;
+    let start = examiner.part.start;
+    let at = examiner.first_boundary(start..examiner.part.end.min(start + CHUNK_BYTES)).ok()??;
+    let size = examiner.size_at(at).ok()??;
+    Some(examiner.record(at..at + size).ok()??.store_ms())
 }
 
 /// Returns the damage that explains why the record at `position` could not be read, if any does.
@@ -72,6 +131,9 @@ pub(super) struct Examiner {
     buffered: Range<u64>,
     /// Bytes that searches may still checksum, which limits the time for a crafted file.
     allowance: u64,
+    /// The bytes before this offset will be needed.
+    wanted_end: u64,
+    witness: Option<Arc<dyn Witness>>,
 }
 
 impl Examiner {
@@ -79,7 +141,39 @@ impl Examiner {
         let base = sectors.segment.base();
         let allowance = 4 * sectors.segment.len_bytes();
         let part = part.start - base..part.end - base;
-        Self { sectors, base, part, buffer: Vec::new(), buffered: 0..0, allowance }
+        Self {
+            sectors,
+            base,
+            part,
+            buffer: Vec::new(),
+            buffered: 0..0,
+            allowance,
+            wanted_end: 0,
+            witness: None,
+        }
+    }
+
+    /// Prepares to read the file that has `position`.
+    fn at(log: &Log, position: Position, effort: Effort) -> Result<Self> {
+        let reader = log.reader();
+        let (segment, part) = reader.file_at(position)?;
+        let mut sectors = Sectors::new(&log.directories, segment);
+        let end_ms = log.directories.clock().steady_ms() + BRIEF_MS;
+        sectors.limit = match effort {
+            Effort::Brief => Limit::After { bytes: BRIEF_BYTES, end_ms },
+            _ => Limit::Closing { status: Arc::clone(&log.status), end_ms },
+        };
+        let mut examiner = Self::new(sectors, part.start..reader.end().clamp(part.start, part.end));
+        if effort == Effort::Scrub {
+            examiner.bypass_cache(log);
+        }
+        Ok(examiner)
+    }
+
+    /// Reads the durable bytes from the device from now on.
+    fn bypass_cache(&mut self, log: &Log) {
+        self.sectors.uncached_end = log.flushed().since(self.base);
+        self.buffered = 0..0;
     }
 
     pub(super) fn bad_bytes(&self) -> u64 {
@@ -93,7 +187,10 @@ impl Examiner {
         positions: &Range<Position>,
         visit: &mut dyn FnMut(&MessageView<'_>),
     ) -> Result<(Range<Position>, Vec<DamagedRange>)> {
+        self.wanted_end = 0;
         let start = self.boundary_before(positions.start - self.base)?;
+        self.wanted_end = positions.end - self.base;
+        let witness = self.witness.clone();
         let mut found = Vec::new();
         let mut at = start;
         while at < self.part.end.min(positions.end - self.base) {
@@ -106,7 +203,12 @@ impl Examiner {
                 && self.is_readable(at..at + size)?
                 && let Some(view) = self.record(at..at + size)?
             {
-                if positions.contains(&view.position()) {
+                if !view.has_record_checksum()
+                    && witness.as_ref().is_some_and(|witness| witness.contradicts(&view))
+                {
+                    let positions = view.position()..view.position() + size;
+                    found.push(DamagedRange { positions, cause: DamageCause::Corrupt });
+                } else if positions.contains(&view.position()) {
                     visit(&view);
                 }
                 at += size;
@@ -193,7 +295,9 @@ impl Examiner {
     fn bytes(&mut self, range: Range<u64>) -> Result<&[u8]> {
         let end = range.end.min(self.part.end);
         if range.start < self.buffered.start || self.buffered.end < end {
-            let wanted = range.start..end.max(range.start + CHUNK_BYTES).min(self.part.end);
+            let ahead = self.wanted_end.saturating_sub(range.start);
+            let len = ahead.clamp(CHUNK_BYTES, LONG_CHUNK_BYTES);
+            let wanted = range.start..end.max(range.start + len).min(self.part.end);
             self.buffer = self.sectors.read(wanted.clone())?;
             self.buffered = wanted;
         }

@@ -16,6 +16,7 @@
 //! | `read.rs`, `walk.rs` | reading |
 //! | `recover.rs`, `salvage.rs`, `fill.rs`, `gaps.rs` | finding the end; damaged and lost ranges |
 //! | `damage.rs`, `examine.rs`, `sectors.rs` | the list of damaged ranges, and finding them |
+//! | `scrubbed.rs` | the progress of the scrub, which is saved with that list |
 //! | `copy.rs` | copying a segment to another directory, for all of the following |
 //! | `failover.rs`, `failed_files.rs`, `evacuate.rs` | moving a segment that is not finished |
 //! | `prefix.rs` | a copy that lacks what a dead disk has, and its completion |
@@ -46,6 +47,7 @@ mod relocate;
 mod replica;
 mod salvage;
 mod save;
+mod scrubbed;
 mod seal;
 mod sectors;
 mod stall;
@@ -69,6 +71,7 @@ pub use recover::{Damaged, Scan, StopReason};
 pub use replica::{Acks, RawLog, Suspect, Suspects, Term};
 pub use replica::{Ancestry, Descent, Lineage, not_the_end, read_acknowledged};
 pub use salvage::{as_precaution, rewrite, written_after};
+pub use scrubbed::{Pace, Pass};
 pub use state::{LogState, Status};
 pub use tail::erase;
 pub use watermarks_file::WatermarksFile;
@@ -77,7 +80,9 @@ pub(crate) use appender::Appender;
 pub(crate) use ceilings::{Ceiling, WrittenBy};
 pub(crate) use commit_log::Recovered;
 pub(crate) use copy::{CopyError, SegmentCopy, write_and_compare};
+pub(crate) use damage::{MAX_PAUSE_MS, REST_FACTOR, Witness};
 pub(crate) use evacuate::leave_slow_disk;
+pub(crate) use examine::{Effort, examine_with, first_store_ms};
 pub(crate) use failed_files::complete_prefix;
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
 pub(crate) use healed::{OldFiles, overwrite, replace_prefix, switch_to};
@@ -86,6 +91,7 @@ pub(crate) use recover::{lacks_only_head, may_lack_write};
 pub(crate) use relocate::{BadSectors, Relocation, SPOILED_HEAD, finish_move, is_spoiled};
 pub(crate) use replica::{is_following, is_replicated};
 pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};
+pub(crate) use scrubbed::{EntryName, EntryState, sum_lengths};
 pub(crate) use seal::seal;
 pub(crate) use sectors::Sectors;
 pub(crate) use tail::WritePath;

@@ -5,15 +5,31 @@ use std::sync::Arc;
 
 use crate::directory::Directories;
 use crate::disk::{PAGE_BYTES, is_device_error};
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::log::damage::overlap;
+use crate::log::{LogState, Status};
 
 /// The number of places at which a file is read to test its disk.
 const SAMPLES: u64 = 8;
 
 /// After so many bad bytes, a read that fails is no longer repeated sector by sector.
 pub(super) const MAX_LOCATED_BYTES: u64 = 4 << 20;
+
+/// When reading is given up, with the error `Unresponsive`. Times are steady ones.
+#[derive(Clone, Debug)]
+pub(super) enum Limit {
+    Never,
+    After {
+        bytes: u64,
+        end_ms: i64,
+    },
+    /// Only after that time, so that a short-lived process completes something.
+    Closing {
+        status: Arc<Status>,
+        end_ms: i64,
+    },
+}
 
 /// The file of a segment. All ranges are offsets in it. No call waits for a disk that hangs.
 #[derive(Clone, Debug)]
@@ -22,11 +38,20 @@ pub(crate) struct Sectors {
     pub(crate) segment: Arc<Segment>,
     /// What could not be read, in order. It is not tried again.
     pub(crate) bad: Vec<Range<u64>>,
+    /// The bytes before this offset are read from the device, even if they are cached.
+    pub(super) uncached_end: u64,
+    pub(super) limit: Limit,
 }
 
 impl Sectors {
     pub(crate) fn new(directories: &Arc<Directories>, segment: &Arc<Segment>) -> Self {
-        Self { directories: Arc::clone(directories), segment: Arc::clone(segment), bad: Vec::new() }
+        Self {
+            directories: Arc::clone(directories),
+            segment: Arc::clone(segment),
+            bad: Vec::new(),
+            uncached_end: 0,
+            limit: Limit::Never,
+        }
     }
 
     pub(super) fn bad_bytes(&self) -> u64 {
@@ -43,6 +68,7 @@ impl Sectors {
     /// # Errors
     /// Those that are not about single sectors.
     pub(crate) fn read(&mut self, range: Range<u64>) -> Result<Vec<u8>> {
+        self.spend(range.end - range.start)?;
         // The system reads whole pages.
         let start = range.start / PAGE_BYTES * PAGE_BYTES;
         let end = range.end.next_multiple_of(PAGE_BYTES).min(self.segment.len_bytes());
@@ -62,6 +88,7 @@ impl Sectors {
         for at in (start..end).step_by(PAGE_BYTES as usize) {
             let sector = at..end.min(at + PAGE_BYTES);
             if !self.has_bad(&sector) {
+                self.spend(0)?;
                 match self.read_exactly(sector.clone())? {
                     Ok(read) => bytes.extend(read),
                     Err(_) => self.add_bad(sector.clone()),
@@ -97,6 +124,24 @@ impl Sectors {
         Ok(recovered)
     }
 
+    /// Fails unless the limit allows to read `len` more bytes.
+    fn spend(&mut self, len: u64) -> Result<()> {
+        let now_ms = self.directories.clock().steady_ms();
+        let is_reached = match &mut self.limit {
+            Limit::Never => false,
+            Limit::After { bytes, end_ms } => {
+                *bytes = bytes.saturating_sub(len);
+                *bytes == 0 || now_ms >= *end_ms
+            }
+            Limit::Closing { status, end_ms } => now_ms >= *end_ms && status.is(LogState::Closing),
+        };
+        if is_reached {
+            let error = Error::new(ErrorKind::Unresponsive, "the examination takes too long");
+            return Err(error.at(self.segment.path()));
+        }
+        Ok(())
+    }
+
     fn drop_cache(&self) -> Result<()> {
         let segment = Arc::clone(&self.segment);
         self.directories.drives().call_to_read(segment.directory(), move || {
@@ -119,13 +164,23 @@ impl Sectors {
 
     /// The inner error is that of the device. Bytes that were cut off the file are zeros.
     fn read_exactly(&self, range: Range<u64>) -> Result<Result<Vec<u8>>> {
+        let uncached_end = self.uncached_end;
         let segment = Arc::clone(&self.segment);
         self.directories.drives().call_to_read(segment.directory(), move || {
             let file = segment.open_as_it_is()?;
             let mut bytes = vec![0; (range.end - range.start) as usize];
             let start = range.start.min(file.len_bytes());
             let len = range.end.min(file.len_bytes()) - start;
-            match file.read_at(start, &mut bytes[..len as usize]) {
+            let middle = uncached_end.clamp(start, start + len);
+            let (uncached, cached) = bytes[..len as usize].split_at_mut((middle - start) as usize);
+            let mut outcome = Ok(());
+            if !uncached.is_empty() {
+                outcome = file.read_uncached(start, uncached);
+            }
+            if outcome.is_ok() && !cached.is_empty() {
+                outcome = file.read_at(middle, cached);
+            }
+            match outcome {
                 Err(error) if is_device_error(&error) => Ok(Err(error)),
                 outcome => outcome.map(|()| Ok(bytes)),
             }

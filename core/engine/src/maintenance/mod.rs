@@ -1,5 +1,5 @@
 //! Work on the files of an open store: deleting and moving segments, giving up those of a lost
-//! disk, healing, truncating the log, and repairing index entries.
+//! disk, healing, truncating the log, and scrubbing.
 
 pub mod cleaner;
 pub mod heal;
@@ -7,4 +7,5 @@ pub mod loss;
 pub mod mirror;
 pub mod mover;
 pub mod repair;
+pub mod scrub;
 pub mod truncate;

@@ -85,6 +85,9 @@ macro_rules! store_options {
     /// Maximum number of bytes per second that are copied to move segments between directories; 0
     /// selects no limit.
     move_rate: u64 = "100MiB";
+    /// Time in which the store reads its whole log from the disks once, to find damage and to
+    /// repair the indexes; 0 or `unlimited` turns that off.
+    scrub_interval: Duration = "30d";
     /// Whether each record contains a checksum of the whole record, in addition to that of the
     /// body.
     record_checksum: bool = "true" in Reopen;

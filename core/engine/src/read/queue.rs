@@ -12,7 +12,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::QUEUES;
 use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry, check_backfilled};
 use crate::index::consume_queue::{end_of_placeholders, end_of_unused};
-use crate::log::{DamagedRange, LogReader, Suspect, confirm_damage};
+use crate::log::{DamagedRange, EntryName, LogReader, Suspect, confirm_damage};
 use crate::options::OnDamage;
 use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, is_light_topic};
 use crate::record::MIN_RECORD_BYTES;
@@ -100,6 +100,9 @@ pub(super) fn read_with(
     if let Ok(status) = filled {
         filled = batch.skip_lost(from, status);
     }
+    if let Err(error) = &filled {
+        suspect_entry(engine, queue, batch.next, error);
+    }
     let status = match filled {
         Ok(status) => status,
         // The next read starts with the error, so that a cursor can skip what has failed.
@@ -127,6 +130,17 @@ pub(super) fn read_with(
     batch.status = if batch.is_empty() { status } else { ReadStatus::Found };
     batch.reader.detach();
     Ok(batch)
+}
+
+/// Has the entry at `offset` checked, if it may be the reason for the `error` of a read.
+#[cold]
+fn suspect_entry(engine: &Engine, queue: &ConsumeQueue, offset: QueueOffset, error: &Error) {
+    let may_be_damage = error.kind() == ErrorKind::Corrupt || is_device_error(error);
+    if may_be_damage && !is_light_topic(queue.topic()) {
+        let topic = queue.topic().to_owned();
+        let name = EntryName { topic, queue: queue.id(), offset: offset.get() };
+        engine.log.damage.suspect_entry(name);
+    }
 }
 
 #[cold]

@@ -381,6 +381,7 @@ impl Survey {
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
         engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));
+        engine.log.damage.witness.get_or_init(|| Arc::<Engine>::downgrade(&engine));
         open_ceilings(&engine, table.as_ref())?;
         drop(table);
         prepare(&engine, stuck, unflushed_from)?;

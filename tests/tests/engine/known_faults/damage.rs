@@ -128,30 +128,6 @@ fn retention_continues_while_a_parked_message_is_offline() {
     known_fault("offline-parked-message-stops-retention", has_deleted);
 }
 
-#[test]
-fn a_corrupt_index_entry_that_a_read_has_met_is_reported() {
-    let disk = Arc::new(MemDisk::new());
-    append(&open(&disk, options()).unwrap(), 0..60);
-    let store = open(&disk, options()).unwrap();
-    let (queue, _) = files(disk.as_ref(), &Path::new(ROOT).join("consumequeue")).remove(0);
-    disk.flip(&queue, 5 * 20 + 7, 0x10).unwrap();
-    assert_eq!(survivors(&store).errors.len(), 1);
-    // The records are intact, and must not be blamed.
-    assert!(store.disks().unwrap().iter().all(|disk| disk.damaged.is_empty()));
-    known_fault("corrupt-queue-seems-healthy", has_alarm(&store));
-}
-
-#[test]
-fn damage_that_another_process_has_met_is_reported() {
-    let disk = Arc::new(MemDisk::new());
-    append(&open(&disk, options()).unwrap(), 0..60);
-    let store = open(&disk, options()).unwrap();
-    let reader = open(&disk, options().read_only(true)).unwrap();
-    disk.flip(&store.segments().unwrap()[0].path, 90, 0x10).unwrap();
-    assert!(survivors(&reader).errors.len() == 1 && has_alarm(&reader));
-    known_fault("owner-misses-damage-of-others", has_alarm(&store));
-}
-
 /// Returns the disk of a closed store with one message that has a key and an id, and the file of
 /// its key index.
 fn indexed_store() -> (Arc<MemDisk>, PathBuf) {

@@ -112,6 +112,7 @@ scenarios! {
     reopen,
     replication,
     retention,
+    scrub,
     shared,
     space,
     state,

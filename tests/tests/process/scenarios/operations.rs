@@ -47,6 +47,8 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("plan_rebalance", plan_rebalance),
     ("rebalance", rebalance),
     ("moves", moves),
+    ("scrub", scrub),
+    ("scrub_progress", scrub_progress),
     ("trim", trim),
     ("delete_topic", delete_topic),
     ("set_topic_limits", set_topic_limits),
@@ -213,6 +215,14 @@ fn rebalance(store: &Store, _: &Value, _: &Path) -> Result<Value> {
 
 fn moves(store: &Store, _: &Value, _: &Path) -> Result<Value> {
     store.moves().map(|response| json!(response))
+}
+
+fn scrub(store: &Store, _: &Value, _: &Path) -> Result<Value> {
+    store.scrub().map(|response| json!(response))
+}
+
+fn scrub_progress(store: &Store, _: &Value, _: &Path) -> Result<Value> {
+    store.scrub_progress().map(|response| json!(response))
 }
 
 fn trim(store: &Store, step: &Value, _: &Path) -> Result<Value> {

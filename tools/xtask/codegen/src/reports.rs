@@ -39,6 +39,7 @@ const NOT_REPORTS: &[&str] = &[
     "Lease",
     "OffsetTable",
     "Page",
+    "Pass",
     "QueueRecord",
     "ReadLimits",
     "SavedWatermarks",

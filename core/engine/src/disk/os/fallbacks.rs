@@ -41,6 +41,10 @@ pub use {allocate_blocks as zero_blocks, allocate_blocks as free_blocks};
 
 pub fn drop_cache(_: &File, _from: u64, _to: u64) {}
 
+pub fn set_uncached(_: &File, _is_uncached: bool) -> io::Result<()> {
+    unsupported()
+}
+
 pub fn sync_file_system(_: &File) -> bool {
     false
 }

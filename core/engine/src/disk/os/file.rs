@@ -21,7 +21,7 @@ use super::{calls, system};
 use crate::base::sync::Mutex;
 use crate::disk::access::failed;
 use crate::disk::file_path::FilePath;
-use crate::disk::{Access, File, Map, Presence, vanished};
+use crate::disk::{Access, File, Map, PAGE_BYTES, Presence, vanished};
 use crate::error::{Error, ErrorKind, Result};
 
 /// `st_blocks` counts blocks of this size on every file system.
@@ -329,6 +329,19 @@ impl File for OsFile {
             .map_err(|error| self.io_error("read file", error).with_offset(at))
     }
 
+    fn read_uncached(&self, at: u64, bytes: &mut [u8]) -> Result<()> {
+        self.check(at, at.checked_add(bytes.len() as u64))?;
+        if system::set_uncached(&self.file, true).is_err() {
+            return self.read_at(at, bytes);
+        }
+        let read = read_pages(&self.file, at, bytes);
+        match system::set_uncached(&self.file, false).and(read) {
+            // The device has larger blocks, or the file system only accepts the flag.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.read_at(at, bytes),
+            read => read.map_err(|error| self.io_error("read file", error).with_offset(at)),
+        }
+    }
+
     fn drop_cache(&self, range: Range<u64>) {
         system::drop_cache(&self.file, range.start, range.end);
     }
@@ -389,6 +402,27 @@ impl Drop for OsFile {
             });
         }
     }
+}
+
+/// Fills `bytes` by reading whole pages into aligned memory, as `O_DIRECT` demands.
+fn read_pages(file: &SystemFile, at: u64, bytes: &mut [u8]) -> io::Result<()> {
+    let page = PAGE_BYTES as usize;
+    let skipped = (at % PAGE_BYTES) as usize;
+    let needed = skipped + bytes.len();
+    let mut memory = vec![0_u8; needed.next_multiple_of(page) + page];
+    let first = memory.as_ptr().align_offset(page);
+    let pages = &mut memory[first..][..needed.next_multiple_of(page)];
+    let mut filled = 0;
+    while filled < needed {
+        match file.read_at(&mut pages[filled..], at - skipped as u64 + filled as u64) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(count) => filled += count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    bytes.copy_from_slice(&pages[skipped..needed]);
+    Ok(())
 }
 
 /// Returns the size of the blocks of a file.

@@ -14,8 +14,8 @@ use libc::c_int;
 use memmap2::{Advice, MmapMut, MmapRaw};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{
-    AtFlags, CWD, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, fstatfs, linkat, major,
-    minor, seek, syncfs,
+    AtFlags, CWD, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, fcntl_getfl, fcntl_setfl,
+    fstatfs, linkat, major, minor, seek, syncfs,
 };
 use rustix::io::{Errno, retry_on_intr};
 use rustix::param::page_size;
@@ -74,6 +74,13 @@ fn change_blocks(file: &File, mode: FallocateFlags, from: u64, to: u64) -> io::R
 pub fn drop_cache(file: &File, from: u64, to: u64) {
     // It is only advice.
     let _ = fadvise(file, from, NonZeroU64::new(to - from), rustix::fs::Advice::DontNeed);
+}
+
+/// Sets whether reads through this descriptor bypass the cache.
+pub fn set_uncached(file: &File, is_uncached: bool) -> io::Result<()> {
+    let mut flags = fcntl_getfl(file)?;
+    flags.set(OFlags::DIRECT, is_uncached);
+    Ok(fcntl_setfl(file, flags)?)
 }
 
 /// Flushes the file system of `dir`, and returns true if no write has failed since `dir` was

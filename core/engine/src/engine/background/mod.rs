@@ -10,6 +10,7 @@
 //! | [`probe_step`] | measures the disks, and wakes callers that wait for space |
 //! | [`clean_step`](crate::maintenance::cleaner::clean_step) | advances `start` |
 //! | [`move_step`](crate::maintenance::mover::move_step) | moves segments between directories |
+//! | [`scrub_step`](crate::maintenance::scrub::scrub_step) | finds damage, repairs indexes |
 //!
 //! [`Workers`] gives each step a thread of its own while it has work.
 

@@ -13,7 +13,7 @@ use crate::directory::{Meter, SavedFiles, SegmentReserve, save_manifests};
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::engine::bridges::try_close_bridges;
-use crate::engine::damage::{review_damage, save_damage};
+use crate::engine::damage::{review_briefly, save_damage};
 use crate::error::{Error, ErrorKind};
 use crate::files::{
     ACKNOWLEDGED, BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir,
@@ -42,7 +42,7 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
         engine.log.forget_removed_files();
         if !engine.is_closed() {
             save_manifests(&engine.directories);
-            review_damage(&engine);
+            review_briefly(&engine);
             save_damage(&engine);
         }
         Ok(Next::At(now_ms.saturating_add_unsigned(delay_ms)))

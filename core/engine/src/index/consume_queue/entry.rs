@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::base::bytes;
 use crate::base::offsets::Position;
-use crate::record::MessageView;
+use crate::record::{DELAY_TOPIC, MessageView};
 
 /// Length of an index entry in bytes.
 pub const INDEX_ENTRY_BYTES: u64 = 20;
@@ -38,6 +38,19 @@ impl IndexEntry {
     #[must_use]
     pub fn of(view: &MessageView<'_>, levels: &[Duration]) -> Self {
         Self { position: view.position(), size: view.size(), tag_code: view.tag_code_with(levels) }
+    }
+
+    /// Returns true if this is the entry of a record.
+    ///
+    /// Two kinds of tag codes are ignored: those in the delay topic, which are times that depend on
+    /// the broker's delay levels, and those far below all hashes, which refer to data that RocketMQ
+    /// stores elsewhere.
+    #[must_use]
+    pub fn describes(self, view: &MessageView<'_>) -> bool {
+        let expected = Self::of(view, &[]);
+        let ignores_tag = view.topic() == DELAY_TOPIC || self.tag_code < i64::from(i32::MIN);
+        let tag_code = if ignores_tag { expected.tag_code } else { self.tag_code };
+        Self { tag_code, ..self } == expected
     }
 
     /// Returns the filler for a missing message that is followed by the message of `next`. The

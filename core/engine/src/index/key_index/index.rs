@@ -423,6 +423,33 @@ impl KeyIndex {
         self.is_stale.store(is_stale, Ordering::Release);
     }
 
+    /// Returns true if the index should have the keys of the record at `position`.
+    pub(crate) fn covers(&self, position: Position) -> bool {
+        self.is_writable()
+            && position < self.indexed()
+            && !self.skipped().contains(&position)
+            && !self.is_stale.load(Ordering::Acquire)
+    }
+
+    /// Returns true if the index has an entry with this hash for the record at `position`.
+    pub(crate) fn contains(&self, hash: u32, position: Position) -> Result<bool> {
+        for file in self.files().iter() {
+            let Summary { begin, end, .. } = file.summary();
+            if !(begin..=end).contains(&position) {
+                continue;
+            }
+            let Some(mut chain) = Self::chain(file, hash)? else { continue };
+            while let Some(found) = chain.next()?
+                && found >= position
+            {
+                if found == position {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the hash of the first entry for the record at `position`, if there is one.
     pub(crate) fn hash_at(&self, position: Position) -> Result<Option<u32>> {
         let files = self.files();

@@ -6,6 +6,7 @@
 //! then read the rest from the log.
 
 mod active;
+mod audit;
 mod chain;
 mod file;
 mod hash;
@@ -16,6 +17,7 @@ mod scan;
 mod tests;
 mod writer;
 
+pub(crate) use audit::audit_keys;
 pub use file::{
     INDEX_HEADER_BYTES, IndexFile, IndexHeader, KeyEntry, KeyIndexStorage, Shape, Summary,
 };

@@ -86,10 +86,12 @@ impl ConsumeQueue {
     pub(crate) fn repair_entry(&self, offset: u64, entry: IndexEntry) -> Result<bool> {
         self.open()?;
         let _state = self.state.0.lock();
-        let in_files = self.min.load(Ordering::Acquire)..self.written.load(Ordering::Acquire);
+        let (first, end) = self.files.covered();
+        let in_files = first..end.min(self.written.load(Ordering::Acquire));
         if !in_files.contains(&offset) || self.files.get(offset)? == Some(entry) {
             return Ok(false);
         }
+        self.min_until.store(0, Ordering::Release);
         self.files.write_durably(offset, &entry.encode()).map(|()| true)
     }
 

@@ -1,0 +1,85 @@
+//! The work that does not wait for a pass: long examinations, and repairs of the indexes.
+
+use std::ops::Range;
+
+use super::lanes::first_part;
+use super::piece::Piece;
+use crate::base::offsets::Position;
+use crate::engine::Engine;
+use crate::engine::background::Checkpointer;
+use crate::engine::damage::examine_due;
+use crate::engine::entries::{is_damaged, range_around};
+use crate::log::{DamageCause, Effort, EntryName, EntryState, MAX_PAUSE_MS, REST_FACTOR};
+
+/// The search for the record of a damaged index entry.
+#[derive(Debug)]
+pub(super) struct Search {
+    name: EntryName,
+    remaining: Range<Position>,
+    began_ms: i64,
+}
+
+/// Does a part of that work. Returns false if there was none.
+pub(super) fn run_errand(engine: &Engine, search: &mut Option<Search>) -> bool {
+    let damage = &engine.log.damage;
+    if let Some(positions) = damage.with_scrub(|scrub| scrub.deferred.first().cloned()) {
+        examine_due(engine, &positions, Effort::Patient);
+        damage.with_scrub(|scrub| scrub.deferred.retain(|other| *other != positions));
+        return true;
+    }
+    let Some(current) = search.take().or_else(|| Search::begin(engine)) else { return false };
+    *search = current.step(engine);
+    true
+}
+
+impl Search {
+    fn begin(engine: &Engine) -> Option<Self> {
+        let began_ms = engine.clock.steady_ms();
+        let is_due = |state| matches!(state, EntryState::Damaged { due_ms } if due_ms <= began_ms);
+        let name = engine.log.damage.with_scrub(|scrub| {
+            scrub.entries.iter().find(|(_, state)| is_due(**state)).map(|(name, _)| name.clone())
+        })?;
+        let remaining = range_around(engine, &name).unwrap_or_default();
+        Some(Self { name, remaining, began_ms })
+    }
+
+    /// Reads a piece, which repairs its entries. Returns the search unless it has ended.
+    fn step(mut self, engine: &Engine) -> Option<Self> {
+        let damage = &engine.log.damage;
+        if !is_damaged(engine, &self.name) {
+            damage.with_scrub(|scrub| scrub.entries.remove(&self.name));
+            return None;
+        }
+        let Some((_, part)) = first_part(&engine.log.reader(), &self.remaining) else {
+            let now_ms = engine.clock.steady_ms();
+            let due_ms = now_ms + MAX_PAUSE_MS.max(REST_FACTOR * (now_ms - self.began_ms));
+            let state = EntryState::Damaged { due_ms };
+            damage.with_scrub(|scrub| scrub.entries.insert(self.name, state));
+            return None;
+        };
+        self.remaining.start = part.end;
+        match Piece::read(engine, &part).and_then(|piece| piece.repair(engine)) {
+            Ok(piece) => self.remaining.start = piece.end,
+            Err(error) => log::debug!("cannot repair an index entry yet: {error}"),
+        }
+        Some(self)
+    }
+}
+
+/// Has the key index rebuilt if it is damaged, unless a bad sector of the log would stop that.
+pub(super) fn repair_keys(engine: &Engine) {
+    let damage = &engine.log.damage;
+    let Some(reason) = damage.with_scrub(|scrub| scrub.key_damage.clone()) else { return };
+    if damage.ranges().iter().any(|range| range.cause == DamageCause::Unreadable) {
+        return;
+    }
+    if let Err(error) = Checkpointer::new(engine).rebuild_keys() {
+        return log::debug!("cannot rebuild the key index yet: {error}");
+    }
+    log::warn!("rebuilding the key index: {reason}");
+    engine.notifiers.index.notify_always();
+    damage.with_scrub(|scrub| {
+        scrub.key_damage = None;
+        scrub.index_repairs += 1;
+    });
+}

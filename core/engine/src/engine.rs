@@ -232,11 +232,12 @@ impl Engine {
         &self.indexer
     }
 
-    /// Returns a number that changes whenever segments are abandoned or restored, or damage ends.
+    /// Returns a number that changes whenever segments are abandoned, restored or back with their
+    /// disk, or damage ends.
     #[inline]
     #[must_use]
     pub fn losses_version(&self) -> u64 {
-        self.losses.version()
+        self.losses.version() + self.directories.returns.load(Ordering::Acquire)
     }
 
     /// Returns the caller's changes that have to precede the next record.

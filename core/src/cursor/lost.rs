@@ -1,13 +1,15 @@
-//! Lost and damaged messages: a cursor reports and skips them, and delivers them after all if they
-//! become readable.
+//! Lost, offline and damaged messages: a cursor reports and skips them, and delivers them after
+//! all if they become readable.
 
 use std::ops::Range;
 
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_placeholders, end_of_unused};
+use spanlog_engine::error::{Error, Result};
+use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_unused};
 use spanlog_engine::log::DamageCause;
-use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, damage_of, end_of_lost};
+use spanlog_engine::read::{
+    Batch, ReadLimits, ReadStatus, end_of_lost, end_of_offline, end_of_unreadable,
+};
 
 use crate::cursor::delivery::Delivery;
 use crate::cursor::member::Member;
@@ -16,6 +18,13 @@ use crate::cursor::progress::{Progress, Skipped};
 
 /// Restored messages become pending only while fewer messages than this are.
 const MAX_REQUEUED: usize = 1024;
+
+/// The outcome of another attempt to read skipped messages.
+enum Reread {
+    Found(Box<Batch>),
+    /// Those before this offset are still damaged or offline.
+    UnreadableTo(u64),
+}
 
 impl Member {
     /// Reports and skips the unacknowledged messages below `min`, the start of their queue. Returns
@@ -48,9 +57,8 @@ impl Member {
         progress.skip(offsets);
     }
 
-    /// Handles the `error` of a read at the start of `offsets`. If those went offline in a crash,
-    /// they may have no messages at all. So a cursor that keeps no order skips them like lost ones,
-    /// as it does a damaged message, and this returns where it continues.
+    /// Handles the `error` of a read at the start of `offsets`. A cursor that keeps no order skips
+    /// damaged and offline messages like lost ones, and this returns where it continues.
     #[cold]
     pub(super) fn skip_unreadable(
         &self,
@@ -63,45 +71,31 @@ impl Member {
         if delivery.settings.ordered() {
             return Err(error);
         }
-        if self.is_damaged(queue, progress, offsets.start, &error) {
-            self.skip_lost(queue.id(), progress, delivery, offsets.start..offsets.start + 1);
-            return Ok(offsets.start + 1);
-        }
-        if error.kind() != ErrorKind::Offline {
-            return Err(error);
-        }
-        let mut end = end_of_placeholders(queue, offsets.start)?.min(offsets.end);
-        if let Place::Copy(copy) = progress.moved.place(offsets.start)
-            && let Some(copies) = copies(&self.engine)
-        {
-            end = offsets.start + u64::from(end_of_placeholders(&copies, copy)? > copy);
-        }
-        if end == offsets.start {
-            return Err(error);
-        }
+        let end = self.end_of_unreadable(queue, progress, offsets.start, &error).ok_or(error)?;
+        let end = end.min(offsets.end);
         self.skip_lost(queue.id(), progress, delivery, offsets.start..end);
         Ok(end)
     }
 
-    /// Returns true if damage of a message or of its copy explains the `error` of its read.
-    fn is_damaged(
+    /// Like [`end_of_unreadable`], for a message or its copy.
+    fn end_of_unreadable(
         &self,
         queue: &ConsumeQueue,
         progress: &Progress,
         offset: u64,
         error: &Error,
-    ) -> bool {
+    ) -> Option<u64> {
         // It would be neither reported nor remembered.
         if self.engine.queues().is_batch_topic(self.topic()) {
-            return false;
+            return None;
         }
         if let Place::Copy(copy) = progress.moved.place(offset)
             && let Some(copies) = copies(&self.engine)
-            && damage_of(&self.engine, &copies, copy, error).is_some()
+            && end_of_unreadable(&self.engine, &copies, copy, error).is_some()
         {
-            return true;
+            return Some(offset + 1);
         }
-        damage_of(&self.engine, queue, offset, error).is_some()
+        end_of_unreadable(&self.engine, queue, offset, error)
     }
 
     /// Returns true if the message is in a sector that is known to be bad. Each attempt to read it
@@ -116,20 +110,28 @@ impl Member {
         damage.is_some_and(|damage| damage.cause == DamageCause::Unreadable)
     }
 
-    /// Reads from a message on that was skipped. Returns `None` if it is damaged.
+    /// Reads from a message on that was skipped.
     fn read_skipped(
         &self,
         queue: &ConsumeQueue,
         progress: &Progress,
         offset: u64,
-    ) -> Result<Option<Batch>> {
+    ) -> Result<Reread> {
         if self.is_in_bad_sector(queue, progress, offset) {
-            return Ok(None);
+            return Ok(Reread::UnreadableTo(offset + 1));
+        }
+        if !matches!(progress.moved.place(offset), Place::Copy(_))
+            && let Some(end) = end_of_offline(&self.engine, queue, offset)
+        {
+            return Ok(Reread::UnreadableTo(end));
         }
         let name = (queue.topic(), queue.id());
         match self.read_matching(name, progress, QueueOffset::new(offset), ReadLimits::new()) {
-            Err(error) if self.is_damaged(queue, progress, offset, &error) => Ok(None),
-            read => read.map(Some),
+            Ok(batch) => Ok(Reread::Found(Box::new(batch))),
+            Err(error) => match self.end_of_unreadable(queue, progress, offset, &error) {
+                Some(end) => Ok(Reread::UnreadableTo(end)),
+                None => Err(error),
+            },
         }
     }
 
@@ -187,10 +189,14 @@ impl Member {
     ) -> Result<()> {
         while !offsets.is_empty() && progress.alive() < MAX_REQUEUED {
             let from = QueueOffset::new(offsets.start);
-            let Some(batch) = self.read_skipped(queue, progress, offsets.start)? else {
-                still.add(offsets.start..offsets.start + 1);
-                offsets.start += 1;
-                continue;
+            let batch = match self.read_skipped(queue, progress, offsets.start)? {
+                Reread::Found(batch) => batch,
+                Reread::UnreadableTo(end) => {
+                    let end = end.min(offsets.end);
+                    still.add(offsets.start..end);
+                    offsets.start = end;
+                    continue;
+                }
             };
             let end = if batch.next() > from { batch.next().get() } else { offsets.end };
             let read = offsets.start..end.min(offsets.end);

@@ -9,9 +9,11 @@ use std::ops::Range;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{Error, Result};
 use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
-use spanlog_engine::read::{Batch, ReadLimits, copy_overhead, end_of_lost, read_queue};
+use spanlog_engine::read::{
+    Batch, ReadLimits, copy_overhead, end_of_lost, end_of_unreadable, read_queue,
+};
 
 use crate::cursor::jobs::{JobCounts, JobReport, JobState};
 use crate::cursor::letters::{
@@ -412,7 +414,13 @@ impl CursorView<'_> {
         let mut from = QueueOffset::new(offsets.start);
         while jobs.len() < max && from.get() < offsets.end {
             let limits = ReadLimits::new().max_messages(max - jobs.len());
-            let batch = self.read(id, from, limits)?;
+            let batch = match self.read(id, from, limits) {
+                Ok(batch) => batch,
+                Err(error) => {
+                    from = QueueOffset::new(self.pass(self.topic, id, from.get(), error)?);
+                    continue;
+                }
+            };
             for stored in batch.iter().filter(|stored| stored.queue_offset().get() < offsets.end) {
                 let view = stored.decode()?;
                 if !is_for_another(&view, self.name) {
@@ -428,6 +436,16 @@ impl CursorView<'_> {
         Ok(jobs)
     }
 
+    /// Returns the offset at which a list continues after the `error` of a read at `offset`.
+    fn pass(&self, topic: &str, id: u32, offset: u64, error: Error) -> Result<u64> {
+        let Some(queue) = self.engine.queues().find(topic, id) else { return Err(error) };
+        let Some(end) = end_of_unreadable(self.engine, &queue, offset, &error) else {
+            return Err(error);
+        };
+        log::warn!("not listing the offsets {offset}..{end} of {topic}/{id}: {error}");
+        Ok(end)
+    }
+
     fn list_dead(&self, max: usize) -> Result<Vec<JobReport>> {
         // First, so that a job is not omitted if it gets its letter meanwhile.
         let mut unwritten = Vec::new();
@@ -437,10 +455,16 @@ impl CursorView<'_> {
         self.index_jobs(JobState::Dead)?;
         let mut jobs = Vec::new();
         let mut from = self.state.lock().dead_from;
-        while jobs.len() < max
-            && let Some(batch) =
-                read_letters(self.engine, (self.topic, self.name), self.state, &mut from)?
-        {
+        while jobs.len() < max {
+            let read = read_letters(self.engine, (self.topic, self.name), self.state, &mut from);
+            let batch = match read {
+                Ok(Some(batch)) => batch,
+                Ok(None) => break,
+                Err(error) => {
+                    from = self.pass(&dead_letter_topic(self.name), 0, from, error)?;
+                    continue;
+                }
+            };
             for letter in batch.iter().take(max - jobs.len()) {
                 let letter = letter.decode()?;
                 let queue = source_queue(&letter, self.topic).unwrap_or_default();
@@ -472,18 +496,21 @@ pub fn sum_of_only_copied(engine: &Engine, queue: &ConsumeQueue, moved: &[Piece]
     Ok(sum)
 }
 
-/// Returns the skipped messages that were restored. The next poll makes them pending.
+/// Returns the skipped messages that are not lost. A poll makes them pending once they can be read.
 pub fn sum_of_restored(engine: &Engine, queue: &ConsumeQueue, lost: &[Range<u64>]) -> Result<Sum> {
-    let snapshot = engine.log().snapshot();
+    let reader = engine.log().reader();
     let bounds = queue.bounds();
     let mut sum = Sum::default();
     for lost in lost {
         let end = lost.end.min(bounds.max.get());
         let start = lost.start.max(bounds.min.get()).min(end);
-        let from = end_of_lost(&engine.log().reader(), queue, start..end)?;
+        let from = end_of_lost(&reader, queue, start..end)?;
         queue.visit(QueueOffset::new(from), QueueOffset::new(end), &mut |_, entry| {
-            let entry = entry.filter(|entry| !entry.is_filler());
-            if let Some(entry) = entry.filter(|entry| snapshot.file_at(entry.position).is_some()) {
+            if let Some(entry) = entry
+                && !entry.is_filler()
+                && !entry.is_placeholder()
+                && reader.lost_range(entry.position).is_none()
+            {
                 sum = sum.plus(Sum { messages: 1, bytes: entry.size.into() });
             }
         })?;

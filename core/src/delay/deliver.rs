@@ -36,7 +36,8 @@ pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Ste
         if !state.delivers {
             return Ok(Next::Idle);
         }
-        state.refresh()?;
+        state.refresh_available()?;
+        let is_complete = state.check_complete().is_ok();
         state.set.limit_postponed(now_ms, RETRY_MS);
         let is_due = state.next_run(now_ms) == Next::Again;
         let before = engine.log().appended();
@@ -47,12 +48,15 @@ pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Ste
         }
         let delivered = before..if is_due { engine.log().appended() } else { before };
         state.mark_ended()?;
-        if now_ms.abs_diff(saved_ms) >= SAVE_MS && state.needs_saving() {
+        if is_complete && now_ms.abs_diff(saved_ms) >= SAVE_MS && state.needs_saving() {
             saved_ms = now_ms;
             state.save()?;
         }
         let next = match state.next_run(now_ms) {
             Next::At(_) | Next::Idle if state.awaits_acks() => Next::Soon,
+            // Nothing wakes this step when a disk returns.
+            Next::At(at_ms) if !is_complete => Next::At(at_ms.min(now_ms.saturating_add(POLL_MS))),
+            Next::Idle if !is_complete => Next::At(now_ms.saturating_add(POLL_MS)),
             next => next,
         };
         drop(state);

@@ -7,6 +7,7 @@
 //! [`Parking`] is what a store calls. It locks a [`ParkingState`], which keeps a [`ParkedSet`] in
 //! agreement with the log. `append` parks messages, `deliver` and `requests` end them, `vacate`
 //! moves them, `replay` finds them after a restart, and `record` has RocketMQ's formats for this.
+//! `offline` finds most of them while a disk is missing.
 //!
 //! # Lock order
 //!
@@ -17,6 +18,7 @@ mod append;
 mod census;
 mod deliver;
 mod hand_over;
+mod offline;
 mod parking;
 pub mod record;
 mod replay;

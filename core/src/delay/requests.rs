@@ -98,11 +98,15 @@ impl ParkingState {
             let has_key = message.id == key || message.keys.iter().any(|other| other == key);
             message.topic == topic && has_key && !message.id.is_empty()
         };
-        for offset in self.find(TIMER, key, is_wanted)? {
+        let offsets = self.find(TIMER, key, is_wanted)?;
+        // Unlike an id, a key may also be that of a message which the set lacks.
+        let is_exact = self.check_complete().is_ok()
+            || !self.find_among(TIMER, &offsets, |message| message.id == key)?.is_empty();
+        for offset in offsets {
             self.end((TIMER, offset), append_cancellation)?;
             *count += 1;
         }
-        Ok(())
+        if is_exact { Ok(()) } else { self.check_complete() }
     }
 
     /// See [`Store::commit`](crate::Store::commit).
@@ -112,7 +116,7 @@ impl ParkingState {
             return Err(not_open(id));
         }
         // The transaction is committed. The background step retries a marker that fails here.
-        if let Err(error) = self.refresh().and_then(|()| self.mark(offset, &[])) {
+        if let Err(error) = self.refresh_available().and_then(|()| self.mark(offset, &[])) {
             log::warn!("cannot append the end marker of a transaction yet: {error}");
         }
         Ok(())
@@ -151,7 +155,7 @@ impl ParkingState {
     ) -> Result<Vec<u64>> {
         self.engine.check_writable()?;
         self.wait_acknowledged(self.last_copy_end)?;
-        self.refresh()?;
+        self.refresh_available()?;
         let has_many = self.engine.options().key_index
             && self.set.ids(lane..=lane).nth(SCANNED_MESSAGES).is_some();
         // Each way can fail because of an unreadable record that the other one does not need.
@@ -166,6 +170,9 @@ impl ParkingState {
                 Err(_) => self.find_by_index(lane, key, &is_wanted)?,
             }
         };
+        if found.is_empty() {
+            self.check_complete()?;
+        }
         // The key index omits offline records, whose messages are still parked.
         if found.is_empty()
             && self.engine.directories().all().iter().any(|directory| !directory.is_online())

@@ -92,6 +92,22 @@ impl ParkedSet {
         }
     }
 
+    /// Removes the messages at `offsets`, and keeps them from being added.
+    pub fn leave_out(&mut self, lane: u64, offsets: Range<u64>) {
+        if offsets.is_empty() {
+            return;
+        }
+        let (first, _) = locate((lane, offsets.start));
+        let blocks = self.blocks.range(first..(lane, offsets.end));
+        let blocks: Vec<_> = blocks.map(|(block, _)| *block).collect();
+        for block in blocks {
+            for offset in self.offsets(block).filter(|offset| offsets.contains(offset)) {
+                self.remove((lane, offset));
+            }
+        }
+        self.next.insert(lane, self.next(lane).max(offsets.end));
+    }
+
     fn insert(&mut self, id: (u64, u64)) {
         let (block, bit) = locate(id);
         self.set(block, self.get(block).0 | bit, UNKNOWN_MS);

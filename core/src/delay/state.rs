@@ -7,12 +7,13 @@ use std::time::Duration;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::retention::{Holder, Reason};
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::rebuilding_bad_files;
 use spanlog_engine::log::LogState;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::record::{Message, MessageView, property};
 
+use crate::delay::offline::Outage;
 use crate::delay::record::{END_TOPIC, MOVES, destination, is_parked};
 use crate::delay::replay::{lanes, read_parked, read_snapshot, snapshot_path};
 use crate::delay::set::{ParkedSet, UNMARKED};
@@ -36,6 +37,16 @@ pub(super) struct Destinations {
     pub blocks: BTreeMap<Destination, Vec<Part>>,
 }
 
+/// Which of the parked messages are in the set.
+#[derive(Debug)]
+enum Coverage {
+    /// The snapshot was not read yet.
+    None,
+    /// Those that do not depend on the outage, which has caused this error.
+    Partial(Outage, Error),
+    Complete,
+}
+
 /// What the lock of [`Parking`](crate::delay::Parking) protects.
 #[derive(Debug)]
 pub struct ParkingState {
@@ -43,8 +54,7 @@ pub struct ParkingState {
     pub(super) set: ParkedSet,
     pub(super) destinations: Destinations,
     pub(super) known_times: KnownTimes,
-    /// Whether the snapshot was read and the log after it replayed.
-    is_loaded: bool,
+    coverage: Coverage,
     /// Whether the store delivers messages. All records that end a parked message are then
     /// appended here. Otherwise they may come from another process, a copy or an import, and
     /// `set` is only changed by replaying the log.
@@ -76,7 +86,7 @@ impl ParkingState {
             set: ParkedSet::default(),
             destinations: Destinations::default(),
             known_times: KnownTimes::default(),
-            is_loaded: false,
+            coverage: Coverage::None,
             delivers: may_deliver && !options.read_only && may_append,
             changed_to: Position::ZERO,
             durable_to: Position::ZERO,
@@ -97,8 +107,29 @@ impl ParkingState {
         *self = Self::new(&self.engine, false);
     }
 
-    /// Adds the messages that were parked since the last call.
+    /// Adds the messages that were parked since the last call. The set then has all of them.
     pub(super) fn refresh(&mut self) -> Result<()> {
+        self.refresh_available()?;
+        self.check_complete()
+    }
+
+    /// Fails with `Offline` if the set lacks messages because of a missing disk.
+    pub(super) fn check_complete(&self) -> Result<()> {
+        match &self.coverage {
+            Coverage::Partial(_, error) => Err(error.duplicate()),
+            Coverage::None | Coverage::Complete => Ok(()),
+        }
+    }
+
+    /// Like [`ParkingState::refresh`], but may leave out messages that depend on offline records.
+    pub(super) fn refresh_available(&mut self) -> Result<()> {
+        if let Coverage::Partial(outage, _) = &self.coverage
+            && *outage != Outage::of(&self.engine)
+        {
+            // The replay has to see what this state has appended.
+            self.wait_acknowledged(self.changed_to)?;
+            *self = Self::new(&self.engine, self.delivers);
+        }
         let log = self.engine.log();
         let flushed = log.flushed();
         // Deliveries or moves may have died with their disk. Only a replay can tell.
@@ -106,7 +137,7 @@ impl ParkingState {
             *self = Self::new(&self.engine, self.delivers);
         }
         self.durable_to = flushed;
-        if !self.is_loaded || !self.delivers {
+        if matches!(self.coverage, Coverage::None) || !self.delivers {
             return self.replay();
         }
         for (lane, queue) in lanes(&self.engine) {
@@ -138,15 +169,32 @@ impl ParkingState {
             let end = if self.delivers { log.acknowledged_end() } else { log.appended() };
             engine.flush_and_index_to(end)?;
         }
-        let known = if self.is_loaded { Some(self.set.clone()) } else { read_snapshot(engine)? };
-        let known = known.unwrap_or_default();
-        if !self.is_loaded {
-            self.replayed_from = known.position;
+        let known = if matches!(self.coverage, Coverage::None) {
+            let snapshot = read_snapshot(engine)?.unwrap_or_default();
+            self.replayed_from = snapshot.position;
+            snapshot
+        } else {
+            self.set.clone()
+        };
+        match known.replay(engine) {
+            Ok(set) => {
+                self.set = set;
+                self.coverage = Coverage::Complete;
+                self.save_replayed();
+            }
+            Err(error) if error.kind() == ErrorKind::Offline && self.delivers => {
+                let outage = Outage::of(engine);
+                if outage.end() == Position::ZERO {
+                    return Err(error);
+                }
+                let snapshot = read_snapshot(engine)?.unwrap_or_default();
+                self.set = outage.leave_out(snapshot, engine)?.replay(engine)?;
+                log::warn!("some delayed or prepared messages wait for a missing disk: {error}");
+                self.coverage = Coverage::Partial(outage, error);
+            }
+            Err(error) => return Err(error),
         }
-        self.set = known.replay(engine)?;
-        self.is_loaded = true;
         self.changed_to = self.set.position;
-        self.save_replayed();
         Ok(())
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
+use spanlog::internal::record::is_system_topic;
 use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store};
 
 use super::Guarantee::{FailingDisk, Offsets, State, Survival};
@@ -31,7 +32,7 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     let options = world.options.clone().shared(false).deliver(false);
     let disk = FaultDisk::new(Arc::new(world.mem.kill()));
     disk.set_conditions(Conditions { unmounted: Some(dir.clone()), ..Conditions::default() });
-    let opened = world.open_on(&disk, options.clone());
+    let opened = world.open_on(&disk, options.clone().deliver(true));
     if opened.as_ref().is_err_and(|error| error.kind() == ErrorKind::Offline) {
         return Ok(());
     }
@@ -53,6 +54,7 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     } else {
         ensure!(State, read_state(&store)? == read_state(&whole)?, "a missing disk changes state");
     }
+    check_deliveries(&store, &whole)?;
     whole.close()?;
     for (topic, queue, offset) in expected.keys() {
         let end = store.bounds(topic, *queue)?.unwrap_or_default().max;
@@ -143,6 +145,29 @@ fn check_same_history(store: &Store, whole: &Store, missing: &Path) -> Checked {
         let end = store.bounds(&queue.topic, queue.queue)?.unwrap_or_default().max;
         let expected = whole.bounds(&queue.topic, queue.queue)?.unwrap_or_default().max;
         ensure!(Offsets, end == expected, "without {dir}, {queue:?} ends at {end}");
+    }
+    Ok(())
+}
+
+/// Checks that transactions continue without a disk, and that no message is delivered which a
+/// record on that disk has ended.
+fn check_deliveries(store: &Store, whole: &Store) -> Checked {
+    let parked = whole.delayed(None, usize::MAX)?;
+    let before = store.queues()?;
+    let outcome = store.run(Task::Deliver).and_then(|_| {
+        let id = store.prepare(&Message::new("without-a-disk", 0, b""))?;
+        store.rollback(&id)
+    });
+    if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full) {
+        return Ok(());
+    }
+    FailingDisk.require("end parked messages without a disk", outcome)?;
+    for row in before.iter().filter(|row| !is_system_topic(&row.topic)) {
+        for stored in &store.read(&row.topic, row.queue, row.bounds.max, ReadLimits::new())? {
+            let view = stored.decode()?;
+            let was_parked = parked.iter().any(|message| view.unique_id() == Some(&message.id));
+            ensure!(FailingDisk, was_parked, "without a disk, {view:?} is delivered again");
+        }
     }
     Ok(())
 }

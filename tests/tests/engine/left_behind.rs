@@ -155,6 +155,48 @@ fn a_full_segment_that_awaits_its_flush_is_left_too() {
     }
 }
 
+/// The copy gets a padding in its last eight bytes, which the real one then overlaps.
+#[test]
+fn a_padding_may_begin_anywhere_in_the_last_bytes_of_a_segment_that_is_left() {
+    for left in [8, 9, 12, 15, 16] {
+        for nth in 1.. {
+            let (machine, store, _) = streaming();
+            let empty = store.append(&Message::new("long", 0, b"")).unwrap();
+            let len = SEGMENT_BYTES - left - empty.end.get() - (empty.end - empty.position);
+            let last = store.append(&Message::new("long", 0, &vec![1; len as usize])).unwrap();
+            assert_eq!(last.end.get(), SEGMENT_BYTES - left);
+            machine.disk.fail_nth(Operation::Sync, 1, Failure::Io);
+            store.append(&Message::new("long", 0, b"")).unwrap();
+            let [machine, _] = crashes(&machine);
+            let store = machine.open(bare_options());
+            die(&machine, &store, None);
+            let is_complete = return_until_flush(&machine, &store, nth);
+            for crashed in crashes(&machine) {
+                check_whole(&crashed.mem, &crashed.open(bare_options()), ALL);
+            }
+            for crashed in crashes(&machine) {
+                crashed.mem.lose(Path::new("/d0"));
+                let found = survivors(&crashed.open(bare_options())).numbers;
+                assert!(found.ends_with(&Vec::from_iter(LATER..ALL)), "{left}, {nth}: {found:?}");
+            }
+            if is_complete {
+                break;
+            }
+        }
+    }
+}
+
+/// Brings the disk back, but all flushes fail from the `nth` on. Returns true if there were fewer.
+fn return_until_flush(machine: &Machine, store: &Store, nth: u64) -> bool {
+    machine.end_faults();
+    let last = machine.disk.count(Operation::Sync) + nth;
+    let operation = Some(Operation::Sync);
+    machine.disk.fail(Fault { operation, nth, failure: Failure::Io, persistent: true });
+    machine.probe_after(store, 60_000);
+    machine.probe_after(store, 1000);
+    machine.disk.count(Operation::Sync) < last
+}
+
 #[test]
 fn a_message_with_an_id_can_be_appended_again() {
     let (machine, store, torn) = streaming();
@@ -277,12 +319,7 @@ fn the_return_of_a_torn_file_may_end_at_any_flush() {
         die(&machine, &store, Some(torn));
         store.wait_indexed().unwrap();
         store.run(Task::Checkpoint).unwrap();
-        machine.end_faults();
-        let last = machine.disk.count(Operation::Sync) + nth;
-        let operation = Some(Operation::Sync);
-        machine.disk.fail(Fault { operation, nth, failure: Failure::Io, persistent: true });
-        machine.probe_after(&store, 60_000);
-        machine.probe_after(&store, 1000);
+        let is_complete = return_until_flush(&machine, &store, nth);
         for crashed in crashes(&machine) {
             let store = crashed.open(bare_options());
             check_torn_are_skipped(&store);
@@ -290,7 +327,7 @@ fn the_return_of_a_torn_file_may_end_at_any_flush() {
             store.close().unwrap();
             check_sound(&crashed.mem);
         }
-        if machine.disk.count(Operation::Sync) < last {
+        if is_complete {
             break;
         }
     }

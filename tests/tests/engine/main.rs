@@ -37,6 +37,7 @@ mod moved_jobs;
 mod moves;
 mod new_queues;
 mod new_root;
+mod offline_ranges;
 mod offsets;
 mod parked;
 mod policy;

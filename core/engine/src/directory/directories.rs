@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::sync::Mutex;
@@ -83,6 +83,8 @@ pub struct Directories {
     pub(super) writing_disks: AtomicUsize,
     /// Whether segments could leave a disk that hangs at the last probe.
     pub(super) may_leave_disk: AtomicBool,
+    /// Counts the missing directories that have become readable again.
+    pub(crate) returns: AtomicU64,
     /// Measures the files of the store, for its capacity.
     pub(super) meter: OnceLock<Weak<dyn Meter>>,
 }
@@ -194,6 +196,7 @@ impl Directories {
             probing: Mutex::new(()),
             refuses_appends: AtomicBool::new(false),
             writing_disks: AtomicUsize::new(0),
+            returns: AtomicU64::new(0),
             may_leave_disk: AtomicBool::new(false),
             meter: OnceLock::new(),
         })

@@ -59,7 +59,11 @@ impl Directories {
         state.set_store_bytes(store_bytes, &policy);
         for directory in state.all() {
             if let Some(drive) = drives.get(&directory.id) {
+                let was_missing = directory.is_missing();
                 copy_health(drive, directory);
+                if was_missing && !directory.is_missing() {
+                    self.returns.fetch_add(1, Ordering::AcqRel);
+                }
             }
             directory.usage = if !directory.is_online() {
                 None
@@ -142,6 +146,11 @@ impl Directories {
                 None
             }
         }
+    }
+
+    /// Returns true if the files of directory `id` could not be read at the last probe.
+    pub(crate) fn is_missing(&self, id: u64) -> bool {
+        self.drives.state.lock().registry.find(id).is_some_and(Directory::is_missing)
     }
 
     /// Returns true while the disk policy refuses appends.

@@ -106,7 +106,10 @@ pub(super) fn read_with(
     let status = match filled {
         Ok(status) => status,
         // The next read starts with the error, so that a cursor can skip what has failed.
-        Err(error) if batch.next > from && may_be_skipped(engine, &batch, queue, &error) => {
+        Err(error)
+            if batch.next > from
+                && end_of_unreadable(engine, queue, batch.next.get(), &error).is_some() =>
+        {
             ReadStatus::Removed
         }
         // Retention deleted the messages in the meantime: the queue starts later now.
@@ -143,20 +146,50 @@ fn suspect_entry(engine: &Engine, queue: &ConsumeQueue, offset: QueueOffset, err
     }
 }
 
+/// Returns the offset at which a caller can continue after the `error` of a read at `offset`, if
+/// damage or a missing disk explains it.
 #[cold]
-fn may_be_skipped(engine: &Engine, batch: &Batch, queue: &ConsumeQueue, error: &Error) -> bool {
-    let at = batch.next.get();
-    if damage_of(engine, queue, at, error).is_some() {
-        return true;
+#[must_use]
+pub fn end_of_unreadable(
+    engine: &Engine,
+    queue: &ConsumeQueue,
+    offset: u64,
+    error: &Error,
+) -> Option<u64> {
+    if matches!(error.kind(), ErrorKind::Offline | ErrorKind::Io)
+        && let Some(end) = end_of_offline(engine, queue, offset)
+    {
+        return Some(end);
     }
-    error.kind() == ErrorKind::Offline && end_of_placeholders(queue, at).is_ok_and(|end| end > at)
+    damage_of(engine, queue, offset, error).map(|_| offset + 1)
+}
+
+/// Returns the end of some messages from `offset` on, if they are known to be on a missing disk.
+/// [`Engine::losses_version`] changes when they return.
+#[must_use]
+pub fn end_of_offline(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> Option<u64> {
+    let end = end_of_placeholders(queue, offset).ok()?;
+    if end > offset {
+        return Some(end);
+    }
+    let (_, entry) = queue.next_entry(offset, offset + 1).ok()??;
+    let log = &engine.log;
+    let positions = log.start()..log.appended();
+    let snapshot = log.snapshot();
+    let end = match snapshot.file_at(entry.position) {
+        // A failover is about to make it readable.
+        Some((segment, _)) if log.flushed() < segment.end() => return None,
+        Some((segment, _)) if engine.directories.is_missing(segment.directory()) => segment.end(),
+        Some(_) => return None,
+        None if log.reader().lost_range(entry.position).is_some() => return None,
+        None => snapshot.gap_at(entry.position, positions)?.end,
+    };
+    Some(queue.bracket(end, offset + 1).ok()?.0)
 }
 
 /// Returns the damage that explains the `error` of a read at `offset`, unless another node is about
 /// to repair it.
-#[cold]
-#[must_use]
-pub fn damage_of(
+fn damage_of(
     engine: &Engine,
     queue: &ConsumeQueue,
     offset: u64,

@@ -2,7 +2,8 @@
 //! corruption.
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::unwrap_used))]
 
-use super::layout::{MAGIC, MAGIC_PADDING, MAGIC_V1, MAGIC_V2, POSITION, SIZE};
+use super::encode::padding;
+use super::layout::{MAGIC, MAGIC_PADDING, MAGIC_V1, MAGIC_V2, PADDING_BYTES, POSITION, SIZE};
 use super::view::{Damage, MessageView, check_size, parse_head};
 use crate::base::bytes::{read_i32, read_i64};
 
@@ -72,6 +73,17 @@ pub fn classify_head(head: &[u8], left: u64) -> Result<u64, Content<'static>> {
 pub fn is_padding(head: &[u8], left: u64) -> bool {
     let Some(size) = read_i32(head, SIZE) else { return false };
     read_i32(head, MAGIC) == Some(MAGIC_PADDING) && u64::try_from(size) == Ok(left)
+        || left == PADDING_BYTES && is_rest_of_padding(head)
+}
+
+/// Returns true if the last bytes of a segment continue a padding that begins just before them. A
+/// prefix may end there, and a crash may have come before its marker was overwritten.
+#[cold]
+fn is_rest_of_padding(head: &[u8]) -> bool {
+    (1..PADDING_BYTES).any(|before| {
+        let whole = padding((PADDING_BYTES + before) as u32);
+        head.starts_with(&whole[before as usize..])
+    })
 }
 
 /// Length of the header that DLedger writes before each record, in bytes.

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::bridges::{bridged, finish_jobs, without};
 use spanlog::config::Role;
@@ -86,16 +85,19 @@ fn unused_offsets_are_not_missed_after_a_rebuild() {
 }
 
 #[test]
-fn delays_continue_while_the_end_of_a_crash_is_offline() {
+fn a_reader_sees_later_messages_while_the_end_of_a_crash_is_offline() {
     let machine = Machine::default();
     let store = machine.open(options());
-    let message = Message::new(TOPIC, 0, b"later").delay(Duration::from_secs(1));
-    store.append(&message).unwrap();
-    let machine = without(machine.mem.kill(), &active_directory(&store));
+    append(&store, 0..3);
+    let dir = active_directory(&store);
+    let machine = without(machine.mem.kill(), &dir);
+    machine.set_unmounted(None);
+    let reader = machine.open(bare_options().read_only(true));
+    machine.set_unmounted(Some(&dir));
     let store = machine.open(options());
-    store.append(&message).unwrap();
-    machine.probe_after(&store, 5000);
-    known_fault("offline-range-stops-later-messages", store.run(Task::Deliver).is_ok());
+    store.append_durable(&Message::new("later", 0, b"")).unwrap();
+    let has_message = reader.refresh().is_ok() && reader.bounds("later", 0).unwrap().is_some();
+    known_fault("offline-range-stops-later-messages", has_message);
 }
 
 #[test]

@@ -1,0 +1,50 @@
+//! Finds the messages that are certainly parked, while a replay lacks records that are offline.
+//!
+//! Such a record may have ended any earlier message, which therefore has to wait: it would
+//! otherwise be delivered twice, or in spite of its cancellation. Later messages need not.
+
+use std::ops::Range;
+use std::slice;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::engine::bridges::bridged_end;
+use spanlog_engine::error::Result;
+use spanlog_engine::maintenance::loss::offline_positions;
+
+use crate::delay::replay::lanes;
+use crate::delay::set::ParkedSet;
+
+/// The parts of the log that a replay cannot read for now.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Outage {
+    offline: Vec<Range<Position>>,
+    bridged_end: Position,
+}
+
+impl Outage {
+    pub(super) fn of(engine: &Engine) -> Self {
+        Self { offline: offline_positions(engine), bridged_end: bridged_end(engine) }
+    }
+
+    /// Returns the position from which the whole log can be read.
+    pub(super) fn end(&self) -> Position {
+        let offline_end = self.offline.last().map_or(Position::ZERO, |range| range.end);
+        offline_end.max(self.bridged_end)
+    }
+
+    /// Removes the messages that are offline or may have ended there, and lets the replay of `set`
+    /// begin after the outage. The result must never be saved.
+    pub(super) fn leave_out(&self, mut set: ParkedSet, engine: &Engine) -> Result<ParkedSet> {
+        let end = self.end();
+        let earlier = Position::ZERO..end;
+        let doubtful = if set.position < end { slice::from_ref(&earlier) } else { &self.offline };
+        set.position = set.position.max(end);
+        for (lane, queue) in lanes(engine) {
+            for range in doubtful {
+                set.leave_out(lane, queue.first_at(range.start)?..queue.first_at(range.end)?);
+            }
+        }
+        Ok(set)
+    }
+}

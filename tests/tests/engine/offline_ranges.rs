@@ -1,0 +1,148 @@
+//! Jobs, delayed messages and transactions, while a part of the log is on a missing disk.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use spanlog::embedding::{Next, Task};
+use spanlog::jobs::JobState;
+use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Store};
+use spanlog_tests::machine::Machine;
+use spanlog_tests::small_store::{TOPIC, append, options};
+
+use crate::active_disk::bring_back;
+use crate::bridges::{finish_jobs, without};
+
+fn park(store: &Store, topic: &str, seconds: u64) {
+    let message = Message::new(topic, 0, b"due").keys(&["key"]);
+    store.append(&message.delay(Duration::from_secs(seconds))).unwrap();
+}
+
+fn deliver_after(machine: &Machine, store: &Store, seconds: i64) {
+    machine.clock.advance(seconds * 1000);
+    while store.run(Task::Deliver).unwrap() == Next::Again {}
+}
+
+fn count(store: &Store, topic: &str) -> usize {
+    let mut found = 0;
+    let mut from = QueueOffset::ZERO;
+    while from < store.bounds(topic, 0).unwrap().unwrap_or_default().max {
+        let batch = store.read(topic, 0, from, ReadLimits::new()).unwrap();
+        found += batch.len();
+        from = batch.next();
+    }
+    found
+}
+
+/// Fills the active segment, and returns its directory.
+fn roll(store: &Store) -> PathBuf {
+    append(store, 0..1);
+    let path = store.segments().unwrap().pop().unwrap().path;
+    while store.segments().unwrap().pop().unwrap().path == path {
+        append(store, 0..1);
+    }
+    path.parent().unwrap().to_owned()
+}
+
+#[test]
+fn later_messages_continue_and_earlier_ones_end_once() {
+    for (has_end, is_reopened) in [(false, false), (false, true), (true, false), (true, true)] {
+        let machine = Machine::default();
+        let store = machine.open(options());
+        park(&store, "delivered", 1);
+        park(&store, "canceled", 5);
+        park(&store, "waiting", 5);
+        let earlier = store.prepare(&Message::new("committed", 0, b"")).unwrap();
+        roll(&store);
+        deliver_after(&machine, &store, 1);
+        assert_eq!(store.cancel("canceled", "key").unwrap(), 1);
+        park(&store, "offline", 5);
+        let mut image = machine.mem.kill();
+        let missing = roll(&store);
+        if !has_end {
+            image = machine.mem.kill();
+        }
+
+        let machine = without(image, &missing);
+        let mut store = machine.open(options());
+        park(&store, "later", 1);
+        deliver_after(&machine, &store, 100);
+        store.commit(&store.prepare(&Message::new("later", 0, b"")).unwrap()).unwrap();
+        assert_eq!(count(&store, "later"), 2);
+        assert_eq!(store.commit(&earlier).unwrap_err().kind(), ErrorKind::Offline);
+        // Success would suggest that the earlier message with this key is canceled too.
+        park(&store, "waiting", 5);
+        assert_eq!(store.cancel("waiting", "key").unwrap_err().kind(), ErrorKind::Offline);
+        if is_reopened {
+            store.close().unwrap();
+            store = machine.open(options());
+        }
+        deliver_after(&machine, &store, 0);
+        assert!(matches!(store.run(Task::Deliver).unwrap(), Next::At(_)), "it awaits the disk");
+
+        bring_back(&machine, &store);
+        deliver_after(&machine, &store, 100);
+        store.commit(&earlier).unwrap();
+        let topics = ["delivered", "canceled", "waiting", "offline", "committed", "later"];
+        assert_eq!(topics.map(|topic| count(&store, topic)), [1, 0, 1, 1, 1, 2]);
+    }
+}
+
+/// The replay of a delivery looks for its message among all that are parked.
+#[test]
+fn an_offline_message_before_the_snapshot_holds_up_no_other() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    park(&store, "first", 1);
+    park(&store, "second", 50);
+    roll(&store);
+    park(&store, "offline", 50);
+    let missing = roll(&store);
+    deliver_after(&machine, &store, 0);
+    store.close().unwrap();
+    let store = machine.open(options());
+    deliver_after(&machine, &store, 1);
+
+    let machine = without(machine.mem.kill(), &missing);
+    let store = machine.open(options());
+    let counts = || ["first", "second", "offline"].map(|topic| count(&store, topic));
+    deliver_after(&machine, &store, 100);
+    assert_eq!(counts(), [1, 1, 0]);
+    bring_back(&machine, &store);
+    deliver_after(&machine, &store, 100);
+    assert_eq!(counts(), [1, 1, 1]);
+}
+
+#[test]
+fn a_cursor_without_an_order_passes_offline_jobs_and_gets_them_later() {
+    for is_reopened in [false, true] {
+        let machine = Machine::default();
+        let mut store = machine.open(options());
+        roll(&store);
+        let missing = roll(&store);
+        roll(&store);
+        store.flush().unwrap();
+        let all = count(&store, TOPIC) as u64;
+        if is_reopened {
+            store.close().unwrap();
+            machine.set_unmounted(Some(&missing));
+            store = machine.open(options());
+        } else {
+            machine.shut_down(&missing);
+            machine.probe_after(&store, 1000);
+        }
+        let offline = store.losses().unwrap()[0].messages;
+        let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+        let listed = store.jobs(TOPIC, "workers", JobState::Ready, 1000).unwrap();
+        assert_eq!(listed.len() as u64, all - offline);
+        assert_eq!(finish_jobs(&cursor), ((all - offline) as u32, 1));
+        assert_eq!(store.job_counts(TOPIC, "workers").unwrap().ready, offline);
+
+        let ordered = store.cursor(TOPIC, "ledger", CursorOptions::new().ordered(true)).unwrap();
+        while let Ok(delivery) = ordered.poll(ReadLimits::new(), Duration::ZERO) {
+            assert!(!delivery.is_empty() && delivery.missed().is_empty(), "it has to wait");
+            delivery.iter().for_each(|job| ordered.ack(job.lease()).unwrap());
+        }
+        bring_back(&machine, &store);
+        assert_eq!(finish_jobs(&cursor), (offline as u32, 0));
+    }
+}

@@ -998,11 +998,13 @@ export class Store {
    */
   removeDirectory(path: string | URL): Promise<void>;
   /**
-   * Puts lost messages back from a backup, durably, while the store is in use.
+   * Heals the store from a backup, durably, while it is in use: the messages that are known to be
+   * corrupt or unreadable, those of offline directories, and lost ones.
    *
-   * They return to their queue offsets and positions, in any directories that take segments.
-   * Cursors that had to skip them deliver them after all. The result lists what the backup lacks;
-   * another backup may have it. Remove an offline directory first.
+   * They return to their queue offsets and positions, and cursors that had to skip them deliver
+   * them after all. The result lists what the backup lacks; another backup may have it. An offline
+   * segment of which it has only a part is restored once its directory is removed. A full store
+   * deletes its oldest segments for newer ones, if `forcedClean` allows that.
    *
    * @param backup The root of a copy of the store or of a follower, or a directory that contains
    * copies of the segment files. It is only read, and may be in use.
@@ -3283,15 +3285,14 @@ export type ReplicationState =
 export interface Restoration {
   /** Number of messages that can be read again. */
   messages: number;
-  /** Number of restored segments. */
+  /** Number of segments that were restored or healed. */
   segments: number;
-  /** Total length of these segments, in bytes. */
+  /** Number of bytes of the log that were written again. */
   bytes: number;
-  /**
-   * What is still lost, because the backup lacks it, and what is offline. Empty if the log is
-   * complete.
-   */
+  /** What is still lost or offline, because the backup lacks it. */
   missing: Loss[];
+  /** The ranges that are still corrupt or unreadable, because the backup lacks them. */
+  damaged: Damaged[];
 }
 
 /** How a directory is used. */

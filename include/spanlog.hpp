@@ -1248,8 +1248,9 @@ public:
             return spanlog_store_remove_directory(store_.get(), detail::without_nul(path), error);
         });
     }
-    /// Puts lost messages back from a backup, durably, while the store is in use. The result is
-    /// JSON text. See spanlog_store_restore().
+    /// Heals the store from a backup, durably, while it is in use: the messages that are known to
+    /// be corrupt or unreadable, those of offline directories, and lost ones. The result is JSON
+    /// text. See spanlog_store_restore().
     std::string restore(const std::string &backup) {
         return detail::report([&](auto report, auto error) {
             return spanlog_store_restore(store_.get(), detail::without_nul(backup), report, error);

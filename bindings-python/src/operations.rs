@@ -517,11 +517,13 @@ impl Store {
         self.detached(py, |store| store.remove_directory(path))
     }
 
-    /// Puts lost messages back from a backup, durably, while the store is in use.
+    /// Heals the store from a backup, durably, while it is in use: the messages that are known to
+    /// be corrupt or unreadable, those of offline directories, and lost ones.
     ///
-    /// They return to their queue offsets and positions, in any directories that take segments.
-    /// Cursors that had to skip them deliver them after all. The result lists what the backup
-    /// lacks; another backup may have it. Remove an offline directory first.
+    /// They return to their queue offsets and positions, and cursors that had to skip them deliver
+    /// them after all. The result lists what the backup lacks; another backup may have it. An
+    /// offline segment of which it has only a part is restored once its directory is removed. A
+    /// full store deletes its oldest segments for newer ones, if `forced_clean` allows that.
     ///
     /// Args:
     ///     backup: The root of a copy of the store or of a follower, or a directory that contains

@@ -1057,16 +1057,17 @@ class Restoration:
 
     Attributes:
         messages: Number of messages that can be read again.
-        segments: Number of restored segments.
-        bytes: Total length of these segments, in bytes.
-        missing: What is still lost, because the backup lacks it, and what is offline. Empty if the
-            log is complete.
+        segments: Number of segments that were restored or healed.
+        bytes: Number of bytes of the log that were written again.
+        missing: What is still lost or offline, because the backup lacks it.
+        damaged: The ranges that are still corrupt or unreadable, because the backup lacks them.
     """
 
     messages: int
     segments: int
     bytes: int
     missing: list[Loss]
+    damaged: list[Damaged]
 
 
 # How a directory is used.

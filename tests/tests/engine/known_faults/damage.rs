@@ -9,7 +9,7 @@ use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
 use spanlog::repair::{FindingKind, Verification};
-use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
@@ -18,7 +18,7 @@ use spanlog_tests::small_store::{
     options, survivors,
 };
 
-use super::{abandon, active_directory, copy, has_alarm, open_backup, trim_all, with_id};
+use super::{abandon, active_directory, copy, has_alarm, open_backup, with_id};
 use crate::journal_damage::{JOURNAL, KEYS, Log, killed, offset_of};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);

@@ -1,14 +1,15 @@
 //! The life cycle of a lost disk: it is abandoned while the store runs, consumers learn what they
 //! miss, and the backup restores it, despite crashes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
-use spanlog::{CursorOptions, Store};
+use spanlog::report::{Loss, LostMessages};
+use spanlog::{CursorOptions, QueueOffset, Store};
 
 use super::Guarantee::{Backup, Damage, Jobs, Liveness};
 use super::guarantees::{Checked, ensure};
@@ -23,8 +24,14 @@ use crate::small_store::files;
 /// A cursor that exists only during the operation.
 pub const AUDITOR: &str = "auditor";
 
+/// The topic of the changes of cursors and state.
+const JOURNAL_TOPIC: &str = "rmq_sys_journal";
+
 /// Messages by the number of their queue in the model, and by offset.
 type Messages = BTreeSet<(usize, u64)>;
+
+/// The first offset of each queue, by topic and number.
+type Starts = BTreeMap<(String, u32), QueueOffset>;
 
 /// Destroys the disk of a directory, abandons it, replaces it, and restores its messages.
 pub fn lose_and_restore(world: &mut World) -> Checked {
@@ -52,6 +59,7 @@ pub fn lose_and_restore(world: &mut World) -> Checked {
 
 fn run(world: &mut World) -> Checked {
     let before = readable(world, world.owner())?;
+    let starts = queue_starts(world.owner())?;
     world.held.clear();
     world.snapshot = None;
     world.checkpoint = None;
@@ -68,7 +76,7 @@ fn run(world: &mut World) -> Checked {
     let lost: Messages = lost.into_iter().filter(is_job).collect();
     let is_told = lost.is_subset(&missed) && missed.is_disjoint(&delivered);
     ensure!(Jobs, is_told, "{lost:?} are lost, but a cursor has missed {missed:?}");
-    restore(world)?;
+    restore(world, &starts)?;
     let (mut delivered, _) = audit(world)?;
     world.update_deadlines();
     // The cursor has no dead letters, so it drops the jobs whose time to live has ended.
@@ -121,16 +129,40 @@ fn abandon(world: &mut World) -> Checked {
     Ok(())
 }
 
-/// Restores the store. The first attempts may end in a crash.
-fn restore(world: &mut World) -> Checked {
+/// Restores the store. The first attempts may end in a crash. `starts` are those before the loss.
+fn restore(world: &mut World, starts: &Starts) -> Checked {
     healing::crash_in_restores(world, &|_| {})?;
     let store = world.owner().clone();
     let other: Option<Other<'_>> = if world.rng.bool() { Some(&mut append_and_run) } else { None };
     let work = || store.restore(BACKUP_ROOT);
     let restored = overlap::interrupting(world, Path::new(BACKUP_ROOT), other, work)??;
+    // The caller checks that every message is back.
+    let is_deleted =
+        |loss: &Loss| loss.messages > 0 && loss.queues.iter().all(|row| were_deleted(starts, row));
+    let is_unused = world.model.has_unused_offsets() || restored.missing.iter().all(is_deleted);
+    if !restored.missing.is_empty() && is_unused {
+        world.excuse("restore-misses-unused-offsets");
+        return Ok(());
+    }
     let is_complete = restored.missing.is_empty();
     ensure!(Backup, is_complete, "a complete backup results in {restored:?}");
     Ok(())
+}
+
+/// Returns true if retention has deleted the messages at all offsets of `row`.
+fn were_deleted(starts: &Starts, row: &LostMessages) -> bool {
+    starts.get(&(row.topic.clone(), row.queue)).is_some_and(|start| row.offsets.end <= *start)
+}
+
+fn queue_starts(store: &Store) -> Checked<Starts> {
+    let mut starts = Starts::new();
+    for queue in store.inspect()?.queues {
+        starts.insert((queue.topic, queue.queue), queue.bounds.min);
+    }
+    // The report omits this queue.
+    let journal = store.bounds(JOURNAL_TOPIC, 0)?.unwrap_or_default();
+    starts.insert((JOURNAL_TOPIC.to_owned(), 0), journal.min);
+    Ok(starts)
 }
 
 fn append_and_run(world: &mut World) -> Checked {

@@ -11,6 +11,7 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::Verification;
 use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{self, ROOT, TOPIC, files, fixed_clock, open};
 
@@ -154,6 +155,35 @@ fn a_segment_with_a_bad_sector_moves_to_another_disk() {
         append(&subject.store, COUNT..COUNT + 1, 7);
         subject.close();
     }
+}
+
+/// Seed 5. The padding that ends the segment is written to that sector too.
+#[test]
+fn a_bad_sector_at_the_end_of_the_log_is_healed() {
+    let subject = Subject::with(&options());
+    let end = subject.store.watermarks().unwrap().appended.get() % SEGMENT_BYTES;
+    let bad_sector = Some((subject.locate(71).0, end / 4096 * 4096));
+    subject.machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    assert!(missing(&subject.store).contains(&71));
+    subject.heal_completely();
+    subject.close();
+}
+
+#[test]
+fn the_part_of_an_offline_segment_that_a_backup_has_is_readable() {
+    let subject = Subject::with(&options());
+    subject.machine.mem.lose(Path::new("/d1"));
+    subject.store.restore("/old").unwrap();
+    known_fault("partial-backup-needs-a-removal", !missing(&subject.store).contains(&13));
+}
+
+#[test]
+fn a_file_that_has_vanished_from_a_running_store_is_restored() {
+    let subject = Subject::with(&options());
+    subject.machine.mem.lose(&subject.locate(20).0);
+    assert!(missing(&subject.store).contains(&20));
+    subject.store.restore("/backup").unwrap();
+    known_fault("restore-overlooks-a-dead-file", missing(&subject.store).is_empty());
 }
 
 #[test]

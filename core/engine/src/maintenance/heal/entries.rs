@@ -5,10 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::slice;
 
 use crate::base::offsets::Position;
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
+use crate::engine::losses::describe;
 use crate::error::Result;
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill_end};
 use crate::index::key_index::hash_record;
@@ -141,6 +143,12 @@ impl<'a> Entries<'a> {
             }
         }
         Ok(false)
+    }
+
+    /// Returns true if `range` is indexed, and no queue has an entry or a filler for it.
+    pub(super) fn rules_out_messages(&self, range: &Range<Position>) -> Result<bool> {
+        let is_indexed = self.indexed.start <= range.start && range.end <= self.indexed.end;
+        Ok(is_indexed && describe(self.engine, slice::from_ref(range))?[0].runs.is_empty())
     }
 
     /// Returns true if the key index has passed over the records, or has keys of missing ones.

@@ -9,6 +9,8 @@ use super::source::{Item, Kind, Source, Window};
 use crate::base::offsets::Position;
 use crate::engine::Engine;
 use crate::error::Result;
+use crate::log::is_following;
+use crate::record::padding;
 
 /// Where a source comes from, which decides what it has to prove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -331,7 +333,34 @@ impl<'a> Merge<'a> {
                 return Ok(Some(item));
             }
         }
-        Ok(None)
+        self.infer_padding()
+    }
+
+    /// Returns a padding if that is all that the invalid bytes can have been. No backup has the one
+    /// that was just written to the bad sector of an active segment.
+    fn infer_padding(&self) -> Result<Option<Item>> {
+        let engine = self.engine;
+        let log = &engine.log;
+        let positions = self.at..self.stretch.positions.end;
+        let snapshot = log.snapshot();
+        let Some((segment, file)) = snapshot.find(self.at).zip(self.current.as_ref()) else {
+            return Ok(None);
+        };
+        if self.stretch.remains != Remains::InvalidBytes || positions.end != segment.end() {
+            return Ok(None);
+        }
+        if segment.padding() != Some(self.at) {
+            // Other nodes may have records there that are in no queue.
+            let is_alone = !log.acks.are_required() && !is_following(log);
+            if !is_alone
+                || !file.source.is_unreadable(&positions)
+                || !self.entries.rules_out_messages(&positions)?
+            {
+                return Ok(None);
+            }
+        }
+        let left = u32::try_from(positions.end - self.at).expect("a segment is shorter than 2 GiB");
+        Ok(Some(Item { kind: Kind::Padding, positions, bytes: padding(left).to_vec() }))
     }
 
     /// Returns true if a filler neither hides damage nor is the marker of a prefix.

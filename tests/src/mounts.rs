@@ -217,14 +217,40 @@ impl Mount {
     pub fn spoil_sector(&self, medium: &Self, bytes: &[u8]) {
         // Empties the cache of the files.
         self.mount_again();
-        run("sync", &["-f", utf8(&medium.dir)]).expect("cannot flush the medium");
-        let path = medium.dir.with_extension("image");
+        medium.spoil_blocks(|block| block.windows(bytes.len()).any(|window| window == bytes));
+    }
+
+    /// Flips bits in byte `at` of a file on this image of ext4, but not in its cached page.
+    pub fn flip_on_device(&self, path: &Path, at: u64, mask: u8) {
+        const FIBMAP: u32 = 1;
+        let file = File::open(path).expect("open failed");
+        let mut block = (at / 4096) as u32;
+        // SAFETY: the descriptor is open, and the call only replaces the number.
+        let code = unsafe { libc::ioctl(file.as_raw_fd(), FIBMAP as _, &raw mut block) };
+        assert_eq!(code, 0, "cannot locate a block: {}", io::Error::last_os_error());
+        // It was never written.
+        if block == 0 {
+            return;
+        }
+        let at = u64::from(block) * 4096 + at % 4096;
+        let image = self.dir.with_extension("image");
+        let device = File::options().read(true).write(true).open(image).expect("open failed");
+        let mut byte = [0];
+        device.read_exact_at(&mut byte, at).expect("read failed");
+        device.write_all_at(&[byte[0] ^ mask], at).expect("write failed");
+    }
+
+    /// Makes the selected blocks of this medium unreadable: see [`Mount::spoil_sector`]. The file
+    /// systems on it keep their caches.
+    pub fn spoil_blocks(&self, is_selected: impl Fn(&[u8; 4096]) -> bool) {
+        run("sync", &["-f", utf8(&self.dir)]).expect("cannot flush the medium");
+        let path = self.dir.with_extension("image");
         let device = File::options().read(true).write(true).open(path).expect("open failed");
         let mut block = [0; 4096];
         let mut at = 0;
         while device.read_exact_at(&mut block, at).is_ok() {
             // Most blocks are empty, and the comparison is much faster than the search.
-            if block != [0; 4096] && block.windows(bytes.len()).any(|window| window == bytes) {
+            if block != [0; 4096] && is_selected(&block) {
                 device.write_all_at(&[0; 4096], at).expect("write failed");
             }
             at += block.len() as u64;

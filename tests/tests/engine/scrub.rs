@@ -9,6 +9,7 @@ use spanlog::embedding::{Next, Task};
 use spanlog::read::KeyQuery;
 use spanlog::{Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, Operation};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::simulation::alarm;
@@ -242,4 +243,14 @@ fn damage_that_another_process_has_met_is_reported_by_the_next_pass() {
         run_due(&store);
     }
     assert_eq!(listed(&store), listed(&reader));
+}
+
+#[test]
+fn a_pass_repairs_a_queue_with_a_bad_sector() {
+    let (machine, store) = filled(options(), 30);
+    let bad_sector = Some((first_file(&machine, "consumequeue"), 0));
+    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    let report = store.scrub().unwrap();
+    assert_eq!((report.damaged_bytes, report.skipped_bytes), (0, 0));
+    known_fault("unreadable-queue-needs-a-repair", report.index_damage.is_none());
 }

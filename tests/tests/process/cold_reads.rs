@@ -105,3 +105,23 @@ fn on_linux_a_cold_read_loads_at_most_twice_the_pages_of_its_records() {
     check_all(&Store::open(&root, options()).unwrap());
     check_all(&Store::open(&root, options().read_only(true)).unwrap());
 }
+
+#[test]
+fn on_linux_a_scrub_reads_the_device_and_leaves_the_cache_as_it_is() {
+    let home = tempfile::tempdir().unwrap();
+    let mount = Mount::image(&home.path().join("disk"), Kind::Ext4, 128 << 20);
+    let Some(mount) = mounted("cold_reads", mount) else { return };
+    let store = Store::open(mount.dir().join("store"), options()).unwrap();
+    fill(&store);
+    let loads_the_log = |work: &dyn Fn()| {
+        let before = loaded_bytes();
+        work();
+        loaded_bytes() - before >= (RARE * DENSE * DENSE_BYTES) as u64 / 2
+    };
+    let scrub = || assert_eq!(store.scrub().unwrap().damaged_bytes, 0);
+    let all = ReadLimits::new().max_messages(RARE * DENSE).max_bytes(16 << 20);
+    let read = || drop(store.read("dense", 0, QueueOffset::ZERO, all).unwrap());
+    assert!(loads_the_log(&scrub) && !loads_the_log(&read));
+    evict(&store.root().join("commitlog"));
+    assert!(loads_the_log(&scrub) && loads_the_log(&read));
+}

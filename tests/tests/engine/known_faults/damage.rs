@@ -154,16 +154,22 @@ fn a_flipped_bit_in_the_key_index_hides_no_message() {
 
 #[test]
 fn a_flipped_position_in_a_queue_does_not_move_the_end_of_the_log() {
+    assert!(keeps_its_end(0) && keeps_its_end(17));
+    known_fault("corrupt-index-moves-the-end", keeps_its_end(19));
+}
+
+/// Returns true if a flipped position in one of 20 entries has no effect on an abandoned end.
+fn keeps_its_end(offset: u64) -> bool {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
     append(&store, 0..60);
     let last = active_directory(&store);
     store.close().unwrap();
     let (queue, _) = files(disk.as_ref(), &Path::new(ROOT).join("consumequeue")).remove(0);
-    disk.flip(&queue, 4, 0x10).unwrap();
+    disk.flip(&queue, 20 * offset + 4, 0x10).unwrap();
     forget_end(&disk);
     let end = abandon(&disk, &last).watermarks().unwrap().appended;
-    known_fault("corrupt-index-moves-the-end", end.get() < 1 << 28);
+    end.get() < 1 << 28
 }
 
 /// The rebuilt queue has no message before the lost one, as if retention had deleted that.

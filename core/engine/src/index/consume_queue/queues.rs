@@ -599,21 +599,28 @@ fn steps_back(files: &EntryFiles, offset: u64) -> Result<bool> {
     Ok(!entry.is_filler() && entry.position < before.position)
 }
 
-/// Returns the end of the last record that the entries point to.
+/// Returns the end of the last record that the entries point to. One that points past both of its
+/// successors is corrupt.
 fn last_end(files: &EntryFiles) -> Result<Position> {
     let (first, end) = files.covered();
     let segment_len = files.segment_len();
     let mut last = Position::ZERO;
+    let mut latest = [Position::ZERO; 2];
     files.visit(first, end, &mut |_, entry| {
         if let Some(entry) = entry
             && !entry.is_filler()
         {
             // Entries have no checksum, but no record extends beyond its segment.
             let segment_end = (entry.position.get() + 1).next_multiple_of(segment_len);
-            last = last.max(entry.end().min(Position::new(segment_end)));
+            let [earlier, previous] = latest;
+            let end = entry.end().min(Position::new(segment_end));
+            if earlier <= previous.max(end) {
+                last = last.max(earlier);
+            }
+            latest = [previous, end];
         }
     })?;
-    Ok(last)
+    Ok(latest.into_iter().fold(last, Position::max))
 }
 
 fn each_bounds(

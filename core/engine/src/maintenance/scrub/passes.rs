@@ -282,7 +282,8 @@ impl Schedule {
             Self::Now => i64::MIN,
             Self::Even { begun_ms, interval_ms, total_bytes } => {
                 let done_bytes = total_bytes.saturating_sub(remaining_bytes);
-                begun_ms.saturating_add_unsigned(share(interval_ms, done_bytes, total_bytes) + 1)
+                let elapsed_ms = share(interval_ms, done_bytes, total_bytes);
+                begun_ms.saturating_add_unsigned(elapsed_ms).saturating_add(1)
             }
             Self::Never => i64::MAX,
         }

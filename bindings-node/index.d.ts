@@ -2656,7 +2656,9 @@ export interface FollowerReport {
   isConnected: boolean;
   /** In a group, true if appends wait for it. Otherwise true if it counts toward `minFollowers`. */
   isInSync: boolean;
-  /** True if it has all records that any leader has acknowledged. */
+  /** True if its log has reached all records that any leader has acknowledged. */
+  isCaughtUp: boolean;
+  /** True if it also lacks none of them because of a damaged or lost disk. */
   isComplete: boolean;
   /** Time since it last had the leader's whole log, in milliseconds. */
   lagMs: number;
@@ -2979,22 +2981,6 @@ export interface ParkedMessage {
   position: bigint;
 }
 
-/** The latest pass, as it is saved. Times are in milliseconds since 1970. */
-export interface Pass {
-  /** When it began. */
-  begunMs: number;
-  /** The length of the log at that time. */
-  totalBytes: number;
-  /** What it has yet to read, in order. */
-  remaining: Range[];
-  /** The bytes that it has given up. */
-  skippedBytes: number;
-  /** The same for the last pass that has ended. */
-  lastSkippedBytes: number;
-  /** The end of the last pass that has skipped nothing. */
-  completedMs?: number;
-}
-
 /** The highest threshold in effect on a disk. Each level includes the lower ones. */
 export type Pressure =
   /** Usage is below all thresholds, or unknown. */
@@ -3215,7 +3201,7 @@ export interface Recovery {
 export interface Replication {
   /** What the store does. */
   state: ReplicationState;
-  /** Why the store neither leads nor follows, or lacks followers, for people. */
+  /** Why the store neither leads nor follows, or lacks followers or records, for people. */
   problem?: string;
   /** The option `group`. */
   group?: string;
@@ -3237,6 +3223,12 @@ export interface Replication {
    * or hangs.
    */
   canLead: boolean;
+  /** True if it can lead, or lacks only records before its last segment for that. */
+  hasEnd: boolean;
+  /** The bytes of its log that are damaged, offline or lost. It fetches them from other nodes. */
+  missingBytes: number;
+  /** The bytes that it has fetched in place of such ones since it was opened. */
+  fetchedBytes: number;
   /** True if the store is poisoned, and has to be opened again. */
   isPoisoned: boolean;
   /** True if the store has no space for appends. */

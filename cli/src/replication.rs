@@ -78,6 +78,8 @@ pub fn run(args: &ReplicationArgs, output: &mut Output) -> Outcome<()> {
         Some(Action::Promote { force: true, apply }) => force_promotion(target, *apply, output),
         Some(Action::Truncate(args)) => truncate::run(args, &target, output),
         None => {
+            // A node also runs while it lacks segments.
+            target.options.allow_offline = true;
             target.options.shared = true;
             print(&target.open_read_only(output)?.replication()?, output)
         }
@@ -136,6 +138,7 @@ pub fn to_json(report: &Replication) -> Value {
 pub fn standing(follower: &FollowerReport) -> &'static str {
     match follower {
         FollowerReport { is_connected: false, .. } => "disconnected",
+        FollowerReport { is_caught_up: true, is_complete: false, .. } => "lacks records",
         FollowerReport { is_in_sync: true, .. } => "in sync",
         _ => "not in sync",
     }
@@ -169,6 +172,7 @@ fn print(report: &Replication, output: &mut Output) -> Outcome<()> {
         ("flushed", Some(report.flushed.get())),
         ("acknowledged", report.acknowledged.map(|position| position.get())),
         ("diverged at", report.diverged_at.map(|position| position.get())),
+        ("missing bytes", Some(report.missing_bytes).filter(|&bytes| bytes > 0)),
         ("lag in bytes", lag_bytes(report)),
     ];
     for (name, number) in numbers {

@@ -304,7 +304,7 @@ WRONG_DISKS = [
     Faults.restore_old_disk,
     Faults.insert_disk_of_other_node,
 ]
-# The node takes five leases to open, and a copy of its disk would not open either.
+# A copy of the disk of such a node would lack the segment too.
 LOST_FILES = [Faults.lose_segment]
 PLANNED = [Faults.switch_over, Faults.shut_down_leader, Faults.trim_past_follower]
 # Appends have to resume while one of these lasts.

@@ -218,7 +218,7 @@ def test_a_leader_with_a_sick_disk_is_replaced_and_returns(create_etcd, create_n
     wait_for_members(etcd, nodes)
 
 
-def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
+def test_a_node_that_has_lost_a_disk_continues_once_another_has_the_end(
     create_etcd, create_node, tmp_path
 ):
     etcd = create_etcd()
@@ -236,9 +236,10 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
     nodes[2].stop()
     wait_for_members(etcd, nodes[:2])
     for node in nodes[:2]:
-        node.stop()
-    shutil.rmtree(tmp_path / "a-1")
-    segments = sorted((tmp_path / "a-2").glob("0*"))
+        node.kill()
+    lost = next(tmp_path.glob(f"a-?/{5 << 16:020}")).parent
+    shutil.rmtree(lost)
+    segments = [path for path in tmp_path.glob("a-?/0*") if int(path.name) < 5 << 16]
 
     # As far as it can know, the other nodes have lost even more.
     launch(nodes[0]).wait_for_output("waiting for another node", count=2)
@@ -248,7 +249,7 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
     nodes[0].wait_until_open()
     wait_for_members(etcd, nodes)
     nodes[0].wait_for_bodies(bodies)
-    assert not (tmp_path / "a-1").exists()
+    assert not lost.exists() and "discarding" not in nodes[0].output
 
     # Only etcd still knows that these segments belong to the group, so the node waits for it.
     nodes[1].stop()
@@ -271,7 +272,7 @@ def test_a_damaged_node_does_not_trust_keys_that_etcd_cannot_expire(create_etcd,
     node = nodes[0]
     node.stop()
     wait_for_members(etcd, nodes[1:])
-    (node.root / f"commitlog/{1 << 16:020}").unlink()
+    (node.root / f"commitlog/{1 << 16:020}").write_bytes(b"not a segment")
     leases = set(etcd.ctl("lease", "list").splitlines()[1:])
     # Its grace period of five leases outlasts the next steps, even on a busy machine.
     node.launch(*flags(node, etcd), "--lease=6s").wait_for_output("waiting for another node")
@@ -307,7 +308,7 @@ def test_a_node_keeps_running_if_its_store_is_locked_just_before_it_discards_the
     node.wait_for_bodies(bodies)
     node.stop()
     wait_for_members(etcd, nodes[1:])
-    (node.root / f"commitlog/{1 << 16:020}").unlink()
+    (node.root / f"commitlog/{1 << 16:020}").write_bytes(b"not a segment")
 
     # The server stops whenever it opens its lock file, which is before it takes the lock.
     lock_path = node.root / "lock"
@@ -339,7 +340,7 @@ def test_a_node_keeps_running_if_its_store_is_locked_just_before_it_discards_the
     node.wait_for_bodies(bodies)
 
 
-def test_a_leader_that_loses_a_segment_while_it_runs_copies_the_log_again(create_etcd, create_node):
+def test_a_leader_that_loses_a_segment_while_it_runs_fetches_it(create_etcd, create_node):
     etcd = create_etcd()
     nodes = start_group(create_node, etcd, "--lease=2s", "--max-maps=4")
     bodies = [letter * 40_000 for letter in "abcdefgh"]
@@ -350,10 +351,9 @@ def test_a_leader_that_loses_a_segment_while_it_runs_copies_the_log_again(create
     # The leader notices the loss when a new node asks for the segment.
     new = create_node("d")
     nodes.append(new.serve(*flags(new, etcd), "--lease=2s"))
-    wait_until(lambda: "discarding the log" in node.output)
-    wait_until(lambda: run(node, "replication").returncode == 0)
     wait_for_members(etcd, nodes)
     wait_until(lambda: node.bodies() == new.bodies() == bodies)
+    assert "discarding" not in node.output
 
 
 def test_mistakes_of_an_operator_do_not_harm_a_working_group(create_etcd, create_node):

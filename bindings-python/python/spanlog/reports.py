@@ -413,7 +413,8 @@ class FollowerReport:
         is_connected: True if it is connected.
         is_in_sync: In a group, true if appends wait for it. Otherwise true if it counts toward
             `min_followers`.
-        is_complete: True if it has all records that any leader has acknowledged.
+        is_caught_up: True if its log has reached all records that any leader has acknowledged.
+        is_complete: True if it also lacks none of them because of a damaged or lost disk.
         lag: Time since it last had the leader's whole log, in seconds.
     """
 
@@ -424,6 +425,7 @@ class FollowerReport:
     is_rocketmq: bool
     is_connected: bool
     is_in_sync: bool
+    is_caught_up: bool
     is_complete: bool
     lag: float
 
@@ -792,27 +794,6 @@ class ParkedMessage:
     position: int
 
 
-@dataclass(frozen=True, slots=True)
-class Pass:
-    """The latest pass, as it is saved. Times are in milliseconds since 1970.
-
-    Attributes:
-        begun: When it began.
-        total_bytes: The length of the log at that time.
-        remaining: What it has yet to read, in order.
-        skipped_bytes: The bytes that it has given up.
-        last_skipped_bytes: The same for the last pass that has ended.
-        completed: The end of the last pass that has skipped nothing.
-    """
-
-    begun: float
-    total_bytes: int
-    remaining: list[range]
-    skipped_bytes: int
-    last_skipped_bytes: int
-    completed: float | None
-
-
 # The highest threshold in effect on a disk. Each level includes the lower ones.
 Pressure = Literal[
     "none",
@@ -992,7 +973,7 @@ class Replication:
 
     Attributes:
         state: What the store does.
-        problem: Why the store neither leads nor follows, or lacks followers, for people.
+        problem: Why the store neither leads nor follows, or lacks followers or records, for people.
         group: The option `group`.
         group_id: The id of the group whose log the store has, or 0.
         incarnation: A random number that changes whenever the store is opened for writing.
@@ -1002,6 +983,10 @@ class Replication:
         min_followers: The option `min_followers`.
         can_lead: False if the store lacks records, cursors or state that a leader needs, or its
             disk has failed or hangs.
+        has_end: True if it can lead, or lacks only records before its last segment for that.
+        missing_bytes: The bytes of its log that are damaged, offline or lost. It fetches them from
+            other nodes.
+        fetched_bytes: The bytes that it has fetched in place of such ones since it was opened.
         is_poisoned: True if the store is poisoned, and has to be opened again.
         is_full: True if the store has no space for appends.
         lacks_coordinator: True in a group whose coordinator has not confirmed the role for five
@@ -1029,6 +1014,9 @@ class Replication:
     log_epoch: int
     min_followers: int
     can_lead: bool
+    has_end: bool
+    missing_bytes: int
+    fetched_bytes: int
     is_poisoned: bool
     is_full: bool
     lacks_coordinator: bool
@@ -1232,8 +1220,6 @@ _TIMES = {
     "age_ms": "age",
     "at_ms": "at",
     "backup_age_ms": "backup_age",
-    "begun_ms": "begun",
-    "completed_ms": "completed",
     "due_ms": "due_time",
     "flush_time_us": "flush_time",
     "from_ms": "from_time",

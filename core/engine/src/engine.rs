@@ -73,7 +73,7 @@ use crate::record::{Encoding, UniqueIds};
 ///    `TopicTotals::grown`.
 /// 10. Segments: `Budget::mapped`, `Segment::map`, `Segment::file`, `Segment::has_sync_failed`.
 /// 11. Leaves, under which none of the above is taken: `Log::segments`, `Status::leader`,
-///     `Suspects::reported`, `SavedOptions::in_force`, `Indexer::last`, `Pending::list`,
+///     `Peers::failed`, `SavedOptions::in_force`, `Indexer::last`, `Pending::list`,
 ///     `Queues::times`, `QueueTable::lists`, `LeftBehind`, `DamageList::state`, and the other locks
 ///     in `base` and `disk`.
 #[derive(Debug)]

@@ -357,6 +357,20 @@ impl Store {
         saved_group(disk, root.as_ref())
     }
 
+    /// Lets a node open again that has lost the end of its log with a disk. It keeps what it knows
+    /// to be acknowledged, and copies the rest again. Requires: another node has that end.
+    ///
+    /// # Errors
+    /// As [`Store::open`].
+    #[doc(hidden)]
+    pub fn give_up_end(
+        disk: Arc<dyn Disk>,
+        root: impl AsRef<Path>,
+        options: &Options,
+    ) -> Result<()> {
+        LocalStore::give_up_end(&disk, root.as_ref(), options)
+    }
+
     /// Deletes the log, the indexes and the journal of a node that is too damaged to open, so that
     /// it copies them again. Requires: another node has all acknowledged messages.
     ///

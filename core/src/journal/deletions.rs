@@ -6,7 +6,7 @@ use std::ops::Bound::Included;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::engine::deletions::records_end;
+use spanlog_engine::engine::deletions::records_end_below;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::record::check_topic;
@@ -108,10 +108,7 @@ fn seems_forgotten(engine: &Engine, values: &Values, queue: &ConsumeQueue) -> Re
     if before == Position::ZERO || has_cursor || queue.topic().starts_with(DEAD_LETTERS) {
         return Ok(false);
     }
-    if queue.bounds().max.get() <= queue.deleted_below() {
-        return Ok(records_end(engine, queue)? <= before);
-    }
-    Ok(queue.first_at(before)? >= queue.deleted_below())
+    Ok(records_end_below(engine, queue, queue.deleted_below())? <= before)
 }
 
 /// Makes the engine hide exactly these messages, durably, as far as their queues reach.

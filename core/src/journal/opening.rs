@@ -12,7 +12,7 @@ use spanlog_engine::log::LogState;
 use crate::journal::format::Moment;
 use crate::journal::map::Journal;
 use crate::journal::reading::{LOST_CHANGES, find_damage};
-use crate::journal::records::DAMAGED;
+use crate::journal::records::{DAMAGED, awaits_peers};
 use crate::journal::state::{State, end_of_log, journal_path};
 use crate::options::Options;
 
@@ -61,7 +61,11 @@ impl Journal {
             state.file().set_stale();
         }
         state.fill_gap(engine)?;
-        state.catch_up(engine)?;
+        match state.catch_up(engine) {
+            // A node applies the rest before it leads.
+            Err(error) if error.kind() == ErrorKind::Offline && awaits_peers(engine) => {}
+            outcome => outcome?,
+        }
         if state.has_lost_changes() {
             log::error!("{LOST_CHANGES}: {}", journal_path(engine.root()).display());
         }

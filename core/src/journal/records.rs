@@ -177,6 +177,10 @@ impl Incoming {
         while self.next < end {
             let from = QueueOffset::new(self.next);
             let batch = match read_queue(engine, (JOURNAL_TOPIC, 0), from, limits) {
+                // If each node skipped some changes, none could lead.
+                Err(error) if error.kind() == ErrorKind::Offline && awaits_peers(engine) => {
+                    return Err(error);
+                }
                 Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline) => {
                     if limits.max_messages == 1 {
                         log::warn!("skipping changes of cursors and state: {error}");
@@ -236,6 +240,12 @@ impl Incoming {
         }
         Ok(decode_changes(&parts))
     }
+}
+
+/// Returns true if the store is a node that will probably get its offline records back.
+pub(super) fn awaits_peers(engine: &Engine) -> bool {
+    let log = engine.log();
+    log.acks().are_required() && !engine.options().allow_offline && log.raw().expects_repair()
 }
 
 /// Returns the changes that take the place of missing ones. Only a node records the gap, because

@@ -15,7 +15,8 @@ pub struct Assignment {
     pub epoch: u64,
     /// What the store does in the epoch.
     pub role: NodeRole,
-    /// The addresses of the other nodes, from which corrupt records are fetched.
+    /// The addresses of the other nodes, from which damaged and missing records are fetched, in any
+    /// role.
     pub peers: Vec<String>,
 }
 

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{NextOffsets, Position};
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::checkpoint::OffsetTable;
 use spanlog_engine::log::Purpose;
+use spanlog_engine::maintenance::heal::needs;
 use spanlog_engine::maintenance::truncate::truncate;
 use spanlog_engine::options::millis;
 use spanlog_engine::recovery::condemn_log;
@@ -14,13 +16,13 @@ use spanlog_engine::recovery::condemn_log;
 use crate::encoding::Bytes;
 use crate::replication::acks::set_replicated;
 use crate::replication::compare::{find_difference, last_record};
+use crate::replication::copies::{may_be_damage, read_records};
 use crate::replication::epochs::{common_end, epoch_at, last_number};
 use crate::replication::forget::{LeaderLog, forget_before, forget_skipped};
 use crate::replication::incoming::append_whole;
 use crate::replication::network::Network;
 use crate::replication::node::{CurrentRole, Node, diverged, waiting};
 use crate::replication::protocol::{Fetch, Peer, Records, Request, Status};
-use crate::replication::repair::read_records;
 use crate::replication::report::{Replication, ReplicationState};
 
 /// The time that a fetch leaves the leader to respond after its wait for records.
@@ -32,6 +34,9 @@ const FULL_PAUSE: Duration = Duration::from_millis(50);
 /// A follower without room tells its leader so once it has deleted nothing for this long. Until
 /// then, appends wait for it instead of failing.
 const CLEANING_TIME: Duration = Duration::from_secs(1);
+
+/// Time between the requests of a follower that is being healed, so that its leader sees the end.
+const HEALING_PAUSE: Duration = Duration::from_millis(250);
 
 /// A connection to the leader, for one turn of the node.
 struct Upstream<'a> {
@@ -76,6 +81,12 @@ fn follow(
     let status = peer.status()?;
     let mut upstream = Upstream { node, turn, peer, status };
     upstream.check_leader(group)?;
+    let common = common_end(&node.member().epochs, &upstream.status.epochs);
+    let is_copy = group.is_some() && common >= Some(node.engine.log().visible().end());
+    if is_copy && is_stranded(&node.engine, upstream.status.start) {
+        let indexed = node.engine.indexed();
+        upstream.condemn(indexed, "the leader has deleted missing records that are not indexed")?;
+    }
     if let Some(at) = upstream.adopt_epochs()? {
         let text = format!(
             "the leader lacks the acknowledged records from position {at} on: give them up, or \
@@ -134,7 +145,7 @@ impl Upstream<'_> {
         {
             // Otherwise the leader may be the one with the old segments.
             if self.status.has_followers {
-                self.condemn(last)?;
+                self.condemn(last, "the segments are older than the other files of the store")?;
             }
             return Ok(Some(last));
         }
@@ -180,7 +191,7 @@ impl Upstream<'_> {
             return Ok(None);
         }
         let (epoch, _) = epoch_at(&self.status.epochs, last);
-        let differs = match self.peer.call(Request::Copy(last, epoch)) {
+        let differs = match self.peer.call(Request::Copy(last, epoch, record.len() as u64)) {
             Ok(Bytes(other)) => record.iter().zip(other).any(|(ours, theirs)| ours != theirs),
             Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Gone) => false,
             Err(error) if error.kind() == ErrorKind::Invalid => true,
@@ -189,13 +200,12 @@ impl Upstream<'_> {
         Ok(if differs { Some(last) } else { None })
     }
 
-    /// Has the log discarded because the record at `position` is wrong, and fails.
-    fn condemn(&self, position: Position) -> Result<()> {
+    /// Has the log discarded because of the record at `position`, and fails.
+    fn condemn(&self, position: Position, text: &str) -> Result<()> {
         let engine = &self.node.engine;
         let _changing = self.node.lock_in(self.turn)?;
         engine.check_writable()?;
         condemn_log(engine.disk().as_ref(), engine.root())?;
-        let text = "the segments are older than the other files of the store";
         engine.log().status().poison(text);
         Err(Error::new(ErrorKind::Corrupt, text).at(engine.root()).with_offset(position.get()))
     }
@@ -239,7 +249,11 @@ impl Upstream<'_> {
         if !is_likely || !journal.is_usable() {
             return Ok(false);
         }
-        journal.follow()?;
+        match journal.follow() {
+            // The changes are applied once their records are healed.
+            Err(error) if may_be_damage(&error) && !needs(&self.node.engine).is_empty() => {}
+            outcome => outcome?,
+        }
         Ok(journal.is_incomplete())
     }
 
@@ -257,6 +271,7 @@ impl Upstream<'_> {
             position: log.flushed(),
             acknowledged: log.visible().end(),
             lacks_journal: self.lacks_journal(true)?,
+            lacks_records: false,
             wanted: Position::ZERO,
             is_short: false,
             is_full: false,
@@ -265,6 +280,10 @@ impl Upstream<'_> {
         };
         let mut full_since = None;
         loop {
+            fetch.lacks_records = node.state.lock().lacks_records;
+            if fetch.lacks_records {
+                fetch.wait_ms = fetch.wait_ms.min(millis(HEALING_PAUSE));
+            }
             let records: Records<'_> = self.peer.call(Request::Fetch(fetch))?;
             let changing = node.lock_in(self.turn)?;
             let is_stopped = !store(node, fetch.position, &records)?;
@@ -273,6 +292,9 @@ impl Upstream<'_> {
             set_replicated(engine, records.acknowledged.min(fetch.position));
             fetch.acknowledged = log.visible().end();
             drop(changing);
+            if fetch.lacks_records && is_stranded(engine, records.grant.start) {
+                return Err(Error::new(ErrorKind::Gone, "the leader has deleted missing records"));
+            }
             let following =
                 Replication { state: ReplicationState::Following, ..Default::default() };
             let report = if is_stopped { lacking_room(node) } else { following };
@@ -300,6 +322,12 @@ impl Upstream<'_> {
             }
         }
     }
+}
+
+/// Returns true if indexing waits for records before `start`, where the leader's log begins.
+fn is_stranded(engine: &Engine, start: Position) -> bool {
+    let indexed = engine.indexed();
+    indexed < start && needs(engine).iter().any(|range| range.contains(&indexed))
 }
 
 /// Appends the records at `position` durably. Returns false if there is no room for them.

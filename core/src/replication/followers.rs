@@ -28,6 +28,8 @@ pub struct Follower {
     pub is_short: bool,
     /// See [`Fetch::is_full`](super::protocol::Fetch::is_full).
     pub is_full: bool,
+    /// See [`Fetch::lacks_records`](super::protocol::Fetch::lacks_records).
+    pub lacks_records: bool,
 }
 
 /// The followers of a leader.
@@ -137,6 +139,7 @@ impl Followers {
                 follower.caught_up_ms = now_ms;
             }
             let has_required = follower.position >= follower.required;
+            let is_caught_up = has_required && follower.position >= acknowledged;
             let is_in_sync = match &self.in_sync {
                 Some(in_sync) => in_sync.contains(&follower.incarnation),
                 None => has_required,
@@ -149,7 +152,8 @@ impl Followers {
                 is_rocketmq: follower.incarnation == 0,
                 is_connected: true,
                 is_in_sync,
-                is_complete: has_required && follower.position >= acknowledged,
+                is_caught_up,
+                is_complete: is_caught_up && !follower.lacks_records,
                 lag_ms: now_ms.abs_diff(follower.caught_up_ms),
             });
         }

@@ -13,16 +13,16 @@ use spanlog_engine::read::Watcher;
 use spanlog_engine::record::is_system_topic;
 
 use crate::encoding::{Bytes, decode};
+use crate::replication::copies::{read_copy, read_for_follower};
 use crate::replication::epochs::is_restart_at;
 use crate::replication::followers::Follower;
 use crate::replication::incoming::{end_after, valid_len};
 use crate::replication::membership::Membership;
-use crate::replication::network::{Network, Stream};
+use crate::replication::network::Stream;
 use crate::replication::node::{CurrentRole, Node, NodeState, diverged};
 use crate::replication::protocol::{
     FETCH_BYTES, Fetch, MAX_REQUEST_BYTES, Records, Request, Status, receive, send,
 };
-use crate::replication::repair::{read_copy, read_repaired};
 
 /// Queues in one response.
 const MAX_QUEUES: usize = 4096;
@@ -38,6 +38,8 @@ pub struct Session<'a> {
     journal_end: Position,
     /// The end of the records that were sent last.
     sent_end: Position,
+    /// That of the last [`Fetch`].
+    lacks_records: bool,
     /// The offsets that are still to be sent. They are from one moment, because topics may be
     /// forgotten between two requests.
     unsent_offsets: NextOffsets,
@@ -50,12 +52,13 @@ impl<'a> Session<'a> {
             address,
             journal_end: Position::ZERO,
             sent_end: Position::ZERO,
+            lacks_records: false,
             unsent_offsets: NextOffsets::new(),
         }
     }
 
     /// Answers requests until the connection fails.
-    pub fn serve(mut self, network: &Network, stream: &mut Stream) -> Result<()> {
+    pub fn serve(mut self, stream: &mut Stream) -> Result<()> {
         let node = self.node;
         let mut frame = Vec::new();
         loop {
@@ -63,7 +66,7 @@ impl<'a> Session<'a> {
             let bytes = match decode(&frame)? {
                 Request::Read(position) => read_unverified(node, position),
                 Request::Offsets(position, known) => self.offsets(position, known),
-                Request::Copy(position, epoch) => read_copy(node, position, epoch),
+                Request::Copy(position, epoch, len) => read_copy(node, position, epoch, len),
                 Request::Status => {
                     send(stream, &status(node))?;
                     continue;
@@ -73,7 +76,7 @@ impl<'a> Session<'a> {
                     continue;
                 }
                 Request::Fetch(fetch) => {
-                    send(stream, &self.fetch(network, &fetch, &mut Vec::new()))?;
+                    send(stream, &self.fetch(&fetch, &mut Vec::new()))?;
                     continue;
                 }
             };
@@ -94,12 +97,7 @@ impl<'a> Session<'a> {
     }
 
     /// Counts the acknowledgement of a follower, and returns the next records in `bytes`.
-    fn fetch<'b>(
-        &mut self,
-        network: &Network,
-        fetch: &Fetch,
-        bytes: &'b mut Vec<u8>,
-    ) -> Result<Records<'b>> {
+    fn fetch<'b>(&mut self, fetch: &Fetch, bytes: &'b mut Vec<u8>) -> Result<Records<'b>> {
         let node = self.node;
         let log = node.engine.log();
         let state = node.state.lock();
@@ -117,11 +115,12 @@ impl<'a> Session<'a> {
                 .with_offset(fetch.position.get())
                 .with_limit(log.acks().copyable().get()));
         }
-        if self.last_boundary(network, fetch.position)? != fetch.position {
+        if self.last_boundary(fetch.position)? != fetch.position {
             let error = Error::new(ErrorKind::Invalid, "the follower's log ends within a record");
             return Err(error.with_offset(fetch.position.get()));
         }
         let name = fetch.store_id.to_string();
+        self.lacks_records = fetch.lacks_records;
         self.acknowledge(turn, fetch.position, (fetch.incarnation, name), fetch.port)?;
         let needs_journal = fetch.lacks_journal && fetch.acknowledged >= self.journal_end;
         if needs_journal && !log.status().is(LogState::Following) {
@@ -131,7 +130,7 @@ impl<'a> Session<'a> {
         let timeout = Duration::from_millis(fetch.wait_ms).min(MAX_WAIT);
         wait_for_records(node, fetch.position, fetch.acknowledged, timeout)?;
         if is_draining || !fetch.is_full {
-            *bytes = read_repaired(node, network, fetch.position)?;
+            *bytes = read_for_follower(node, fetch.position)?;
         }
         self.sent_end = end_after(&node.engine, fetch.position, bytes);
         let records = Records {
@@ -164,14 +163,14 @@ impl<'a> Session<'a> {
 
     /// Returns `position`, or the last position before it at which the log may be acknowledged:
     /// the end of a record.
-    pub fn last_boundary(&self, network: &Network, position: Position) -> Result<Position> {
+    pub fn last_boundary(&self, position: Position) -> Result<Position> {
         let engine = &self.node.engine;
         let mut boundary = engine.log().acks().acknowledged().unwrap_or(position);
         if position == self.sent_end || position <= boundary {
             return Ok(position);
         }
         loop {
-            let bytes = read_repaired(self.node, network, boundary)?;
+            let bytes = read_for_follower(self.node, boundary)?;
             let before = &bytes[..bytes.len().min((position - boundary) as usize)];
             let len = valid_len(engine, boundary, before)?;
             let next = end_after(engine, boundary, &bytes[..len]);
@@ -208,7 +207,9 @@ impl<'a> Session<'a> {
             caught_up_ms: followers.began_ms,
             is_short: false,
             is_full: false,
+            lacks_records: false,
         });
+        follower.lacks_records = self.lacks_records;
         follower.advance(position, end, now_ms);
         node.count_acks(&state);
         let can_take_over = node.can_take_over(&state);
@@ -243,7 +244,11 @@ fn status(node: &Node) -> Result<Status> {
     node.check_log()?;
     // The end is read first: an older list would lack a segment that was added since.
     let appended = log.appended();
-    let gaps = log.snapshot().gaps_in(log.start()..appended);
+    let mut gaps = log.snapshot().gaps_in(log.start()..appended);
+    if node.options().group.is_some() {
+        // The others are healed, perhaps from the follower that would delete its log otherwise.
+        gaps.retain(|gap| log.reader().lost_range(gap.start).is_some());
+    }
     let segment_len = node.engine.options().segment_size;
     // A gap may end within a segment.
     let start = gaps.last().map_or(log.start(), |gap| gap.end);

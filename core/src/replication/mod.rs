@@ -7,7 +7,7 @@
 //! (`follow`), and each request acknowledges what it has flushed. The leader answers (`lead`), and
 //! tells the engine what its `followers` have (`acks`): only that is visible to readers. It also
 //! `grants` what they may delete, and they `forget` the topics that it does. `epochs` finds where
-//! two logs part, `scrub` finds corrupt records, `repair` replaces them, and `master` and `slave`
+//! two logs part, `healing` replaces damage by the `copies` of peers, and `master` and `slave`
 //! speak RocketMQ's HA protocol. Without the Cargo feature `replication`, only `assignment`,
 //! `membership` and `report` remain.
 //!
@@ -23,6 +23,8 @@ mod assignment;
 #[cfg(feature = "replication")]
 mod compare;
 #[cfg(feature = "replication")]
+mod copies;
+#[cfg(feature = "replication")]
 mod epochs;
 #[cfg(feature = "replication")]
 mod follow;
@@ -32,6 +34,8 @@ mod followers;
 mod forget;
 #[cfg(feature = "replication")]
 mod grants;
+#[cfg(feature = "replication")]
+mod healing;
 #[cfg(feature = "replication")]
 mod incoming;
 #[cfg(feature = "replication")]
@@ -45,15 +49,11 @@ mod network;
 mod node;
 #[cfg(feature = "replication")]
 mod protocol;
-#[cfg(feature = "replication")]
-mod repair;
 #[cfg_attr(not(feature = "replication"), path = "disabled.rs")]
 mod replica;
 #[cfg(feature = "replication")]
 mod replicator;
 mod report;
-#[cfg(feature = "replication")]
-mod scrub;
 #[cfg(feature = "replication")]
 mod slave;
 

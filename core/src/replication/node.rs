@@ -1,5 +1,6 @@
 //! [`Node`]: the role of a store, and the changes of it.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +11,10 @@ use spanlog_engine::disk::{Deadline, is_out_of_resources};
 use spanlog_engine::engine::append::log_changes;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{REPLICATION, private_dir};
-use spanlog_engine::log::{Log, LogState};
+use spanlog_engine::log::{Log, LogState, Pace};
 use spanlog_engine::maintenance::cleaner::Cleaner;
+use spanlog_engine::maintenance::heal::{joined, needs};
+use spanlog_engine::maintenance::scrub::request_scrub;
 use spanlog_engine::options::millis;
 
 use crate::journal::Journal;
@@ -30,6 +33,9 @@ const DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// A member whose role was not confirmed for this long reports that it lacks its coordinator.
 pub const ASSIGNMENT_TIME: Duration = Duration::from_secs(5);
+
+/// A log of at most this length is scrubbed whenever there is a reason for doubt.
+const SHORT_LOG_BYTES: u64 = 1 << 30;
 
 /// Fences the log or lifts its fence, and stops or starts whatever appends in the background.
 pub type SetFenced = Box<dyn Fn(bool) + Send + Sync>;
@@ -72,8 +78,18 @@ pub(super) struct NodeState {
     /// The other members of the group.
     pub peers: Vec<String>,
     pub promotion: Promotion,
-    /// No peer had a copy of a corrupt record that is not acknowledged yet.
-    pub has_corrupt_tail: bool,
+    /// A record that is not acknowledged yet, and that the leader could not read.
+    pub doubtful_tail: Option<Position>,
+    /// Such a record of which no peer had a copy.
+    pub corrupt_tail: Option<Position>,
+    /// The segments whose files cannot be read at all, although their directories are online.
+    pub unreadable: Vec<Range<Position>>,
+    /// There was something to heal at the last look.
+    pub lacks_records: bool,
+    /// Why healing has failed, unless it only lacked a copy.
+    pub healing_error: Option<String>,
+    /// See [`Replication::fetched_bytes`].
+    pub fetched_bytes: u64,
     /// `flushed` at the last reports, if they all found a write under way, and when that hangs.
     writing: Option<(Position, Deadline)>,
     /// `state`, `problem`, `leader_end` and `diverged_at`, unless the node leads.
@@ -100,11 +116,12 @@ impl NodeState {
         self.member.clone().unwrap_or_default()
     }
 
-    /// Returns true if a repair that fails now would fail later too: the node leads, its leader has
-    /// answered, or it follows a RocketMQ master, which cannot be asked.
+    /// Returns true if a repair that fails now would fail later too: the node leads or must, its
+    /// leader has answered, or it follows a RocketMQ master, which cannot be asked.
     pub fn knows_its_peers(&self) -> bool {
         let has_master = self.options.master.is_some();
-        self.leading_turn().is_some() || self.report.leader_end.is_some() || has_master
+        let is_forced = self.promotion == Promotion::Forced;
+        self.leading_turn().is_some() || is_forced || self.report.leader_end.is_some() || has_master
     }
 
     /// See [`Replication::lacks_coordinator`].
@@ -158,7 +175,12 @@ impl Node {
             assigned_until: Deadline::after(ASSIGNMENT_TIME),
             peers: Vec::new(),
             promotion: Promotion::None,
-            has_corrupt_tail: false,
+            doubtful_tail: None,
+            corrupt_tail: None,
+            unreadable: Vec::new(),
+            lacks_records: false,
+            healing_error: None,
+            fetched_bytes: 0,
             writing: None,
             report: Replication::default(),
         };
@@ -230,6 +252,7 @@ impl Node {
         set_full_followers(&self.engine, false);
         let old = std::mem::replace(&mut state.role, CurrentRole::Waiting);
         state.turn += 1;
+        state.doubtful_tail = None;
         state.report = waiting(reason);
         drop(state);
         self.changed.notify_all();
@@ -336,9 +359,7 @@ impl Node {
         self.changed.notify_all();
         log::info!("leading epoch {} from position {}", last_number(&epochs), engine.indexed());
         // Readers come here now, so the log is checked for corrupt records.
-        if let Some(suspects) = engine.log().raw().suspects() {
-            suspects.notifier.notify_always();
-        }
+        scrub_if_short(engine);
         Ok(())
     }
 
@@ -360,12 +381,9 @@ impl Node {
         state.report = new;
     }
 
-    /// Returns true if [`Node::give_up`] has an effect. It has none while a directory is offline,
-    /// because that may come back.
+    /// Returns true if [`Node::give_up`] has an effect.
     pub(super) fn can_give_up(&self) -> bool {
-        self.options().group.is_some()
-            && self.check_log().is_ok()
-            && self.engine.directories().all().iter().all(|directory| directory.is_online())
+        self.options().group.is_some() && self.check_log().is_ok()
     }
 
     /// Poisons a member of a group if `error` shows damage that an open store cannot repair.
@@ -407,6 +425,13 @@ impl Node {
         let flushed = log.flushed();
         let has_gaps = !log.snapshot().gaps_in(log.start()..flushed).is_empty();
         let has_disk = !log.has_offline_segment();
+        let unreadable = self.state.lock().unreadable.clone();
+        let has_segments = has_disk && !has_gaps && unreadable.is_empty();
+        let missing = joined([needs(engine), unreadable].concat());
+        let missing_bytes = missing.iter().map(|range| range.end - range.start).sum();
+        let len = engine.options().segment_size;
+        let last_base = Position::new(flushed.get().saturating_sub(1) / len * len);
+        let has_last = missing.last().is_none_or(|range| range.end <= last_base);
         // Recovery refuses such a log, but does not look at what a read-only store hides.
         let is_short = engine.options().read_only && log.raw().found_end() < log.saved().flushed();
         let state = &mut *self.state.lock();
@@ -417,6 +442,8 @@ impl Node {
                     report = Replication::default();
                     if log.acks().lacks_followers() || followers.has_absent() {
                         report.problem = Some("too few followers are in sync".into());
+                    } else if followers.connected.values().any(|one| one.lacks_records) {
+                        report.problem = Some("a follower lacks records until it is healed".into());
                     }
                 }
                 let now_ms = engine.clock().steady_ms();
@@ -426,16 +453,22 @@ impl Node {
             CurrentRole::Follower { address, .. } => report.leader = Some(address.clone()),
             CurrentRole::Waiting => {}
         }
+        if missing_bytes > 0 && state.member.is_some() {
+            let lack = "parts of the log are damaged or missing, and have to come from other nodes";
+            let texts = [report.problem.as_deref(), Some(lack), state.healing_error.as_deref()];
+            report.problem = Some(texts.into_iter().flatten().collect::<Vec<_>>().join("; "));
+        }
         if is_short {
             let at = log.raw().found_end();
             report.problem = Some(format!("the log is corrupt or missing at position {at}"));
         }
         let member = state.member();
         let flushed = self.flushed();
-        let can_write = has_disk && self.check_log().is_ok() && !state.hangs(log);
-        let has_log = !has_gaps && !is_short;
-        let is_whole = has_log && !self.journal.is_incomplete() && !state.has_corrupt_tail;
+        let can_write = self.check_log().is_ok() && !state.hangs(log);
+        let has_tail = !is_short && state.corrupt_tail.is_none_or(|at| at < log.visible().end());
+        let is_whole = has_tail && !self.journal.is_incomplete();
         let is_right = is_whole && report.diverged_at.is_none();
+        let is_forced = has_disk && state.promotion == Promotion::Forced;
         Replication {
             group: state.options.group.clone(),
             group_id: member.group_id,
@@ -443,7 +476,10 @@ impl Node {
             epoch: state.epoch.max(last_number(&member.epochs)),
             log_epoch: epoch_at(&member.epochs, flushed).0.map_or(0, |epoch| epoch.number),
             min_followers: state.options.min_followers,
-            can_lead: can_write && (is_right || state.promotion == Promotion::Forced),
+            can_lead: can_write && (is_right && has_segments || is_forced),
+            has_end: can_write && is_right && (has_segments || has_last),
+            missing_bytes,
+            fetched_bytes: state.fetched_bytes,
             is_poisoned: log.status().is(LogState::Poisoned),
             is_full,
             lacks_coordinator: state.lacks_coordinator(),
@@ -452,6 +488,13 @@ impl Node {
             acknowledged: log.acks().acknowledged(),
             ..report
         }
+    }
+}
+
+/// Has the log scrubbed, unless that would take long. The periodic scrub covers any log.
+pub fn scrub_if_short(engine: &Engine) {
+    if (1..=SHORT_LOG_BYTES).contains(&engine.log().flushed().since(engine.log().start())) {
+        request_scrub(engine, Pace::Gentle);
     }
 }
 

@@ -15,7 +15,7 @@ use crate::replication::network::{Network, Stream};
 
 /// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ
 /// master does not take it for an acknowledgement.
-pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x04";
+pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x05";
 
 /// Bytes of the log in one response, unless its first record is longer.
 pub const FETCH_BYTES: u64 = 1 << 20;
@@ -39,7 +39,8 @@ pub enum Request {
     Offsets(Position, usize),
     /// Returns verified records as `Bytes`, if the receiver has this position from the same epoch.
     /// Fails with `Invalid` if the position is within a record.
-    Copy(Position, Option<Epoch>),
+    /// The number limits the bytes, unless the first record is longer.
+    Copy(Position, Option<Epoch>, u64),
     /// Says that the sender has acknowledged records from this position on, which the receiver
     /// lacks. Returns `()`.
     Diverged(Position),
@@ -53,7 +54,7 @@ pub struct Status {
     pub group_id: u64,
     pub epochs: Vec<Epoch>,
     pub segment_len: u64,
-    /// Start of the part of the log that has no gap.
+    /// Start of the part of the log that a follower can get.
     pub start: Position,
     /// True if followers have joined the leader, and so agree with its log.
     pub has_followers: bool,
@@ -75,6 +76,8 @@ pub struct Fetch {
     pub acknowledged: Position,
     /// It needs a copy of the whole journal, although it has applied all that is acknowledged.
     pub lacks_journal: bool,
+    /// Earlier parts of its log are damaged or missing, and not healed yet.
+    pub lacks_records: bool,
     /// See [`Grants::wanted`](crate::replication::Grants::wanted).
     pub wanted: Position,
     /// The sender's disks are above the threshold `clean`.

@@ -211,7 +211,7 @@ impl Replica {
         let mut state = node.state.lock();
         state.role = CurrentRole::Follower { address: address.to_owned(), stream: None };
         state.led = None;
-        state.has_corrupt_tail = false;
+        state.corrupt_tail = None;
         let turn = state.turn;
         drop(state);
         let replicator = self.replicator.get().expect("a node with a leader is connected");

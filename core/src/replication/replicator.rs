@@ -9,15 +9,16 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::engine::background::spawn;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::log::Suspects;
+use spanlog_engine::log::Peers;
+use spanlog_engine::maintenance::heal::needs;
 
 use crate::replication::follow::follow_leader;
+use crate::replication::healing::keep_healing;
 use crate::replication::lead::Session;
 use crate::replication::master::{HA_TIMEOUT, follow_master};
 use crate::replication::network::{Network, Stream};
-use crate::replication::node::{Node, waiting};
+use crate::replication::node::{Node, scrub_if_short, waiting};
 use crate::replication::protocol::GREETING;
-use crate::replication::scrub::scrub;
 use crate::replication::slave::serve_slave;
 
 /// The first pause before a follower connects again. Each failure doubles it.
@@ -30,26 +31,26 @@ const LONG_PAUSE: Duration = Duration::from_millis(500);
 pub struct Replicator {
     node: Arc<Node>,
     network: Arc<Network>,
-    suspects: Arc<Suspects>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Replicator {
-    /// Starts to answer other nodes, if the store listens, and to repair records.
+    /// Starts to answer other nodes, if the store listens, and to heal the log.
     pub fn start(node: &Arc<Node>, network: Network) -> Result<Self> {
-        let suspects = node.engine.log().raw().collect_suspects();
-        let replicator = Self {
-            node: Arc::clone(node),
-            network: Arc::new(network),
-            suspects: Arc::clone(&suspects),
-            threads: Mutex::default(),
-        };
+        let peers =
+            if node.options().group.is_some() { Peers::of_group() } else { Peers::default() };
+        let peers = node.engine.log().raw().heal_from(peers);
+        let lacks_records = !needs(&node.engine).is_empty();
+        node.state.lock().lacks_records = lacks_records;
+        scrub_if_short(&node.engine);
+        let replicator =
+            Self { node: Arc::clone(node), network: Arc::new(network), threads: Mutex::default() };
         node.journal.start_replicating(&node.options());
         if replicator.address().is_some() {
             replicator.spawn("listen", accept_all)?;
         }
         let started =
-            replicator.spawn("scrub", move |node, network| scrub(node, network, &suspects));
+            replicator.spawn("heal", move |node, network| keep_healing(node, network, &peers));
         if let Err(error) = started {
             replicator.stop();
             return Err(error);
@@ -102,7 +103,7 @@ impl Replicator {
     /// Ends all connections and threads. Requires: the store is closed.
     pub fn stop(&self) {
         self.network.close();
-        self.suspects.notifier.notify_always();
+        self.node.engine.log().raw().wake_healer();
         for thread in self.threads.lock().drain(..) {
             drop(thread.join());
         }
@@ -146,12 +147,12 @@ fn serve(node: &Arc<Node>, network: &Network, mut stream: Stream) -> Result<()> 
     stream.read_exact(&mut first)?;
     stream.set_established();
     if let Ok(end) = u64::try_from(i64::from_be_bytes(first)) {
-        return serve_slave(node, network, stream, Position::new(end));
+        return serve_slave(node, stream, Position::new(end));
     }
     stream.write_all(&GREETING)?;
     if first != GREETING {
         return Err(Error::new(ErrorKind::Version, "the node has another version of the protocol"));
     }
     stream.set_timeout(timeout)?;
-    Session::new(node, stream.address()).serve(network, &mut stream)
+    Session::new(node, stream.address()).serve(&mut stream)
 }

@@ -42,7 +42,7 @@ choices!(Promotion, "promotion": None = "none", Planned = "planned", Forced = "f
 pub struct Replication {
     /// What the store does.
     pub state: ReplicationState,
-    /// Why the store neither leads nor follows, or lacks followers, for people.
+    /// Why the store neither leads nor follows, or lacks followers or records, for people.
     pub problem: Option<String>,
     /// The option `group`.
     pub group: Option<String>,
@@ -60,6 +60,12 @@ pub struct Replication {
     /// False if the store lacks records, cursors or state that a leader needs, or its disk has
     /// failed or hangs.
     pub can_lead: bool,
+    /// True if it can lead, or lacks only records before its last segment for that.
+    pub has_end: bool,
+    /// The bytes of its log that are damaged, offline or lost. It fetches them from other nodes.
+    pub missing_bytes: u64,
+    /// The bytes that it has fetched in place of such ones since it was opened.
+    pub fetched_bytes: u64,
     /// True if the store is poisoned, and has to be opened again.
     pub is_poisoned: bool,
     /// True if the store has no space for appends.
@@ -104,7 +110,9 @@ pub struct FollowerReport {
     pub is_connected: bool,
     /// In a group, true if appends wait for it. Otherwise true if it counts toward `min_followers`.
     pub is_in_sync: bool,
-    /// True if it has all records that any leader has acknowledged.
+    /// True if its log has reached all records that any leader has acknowledged.
+    pub is_caught_up: bool,
+    /// True if it also lacks none of them because of a damaged or lost disk.
     pub is_complete: bool,
     /// Time since it last had the leader's whole log, in milliseconds.
     pub lag_ms: u64,

@@ -15,7 +15,7 @@ use spanlog_engine::engine::background::spawn;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::replication::lead::{Session, check_leads, check_turn, wait_for_records};
-use crate::replication::network::{Network, Stream};
+use crate::replication::network::Stream;
 use crate::replication::node::{CurrentRole, Node};
 
 /// Length of a frame. Only records and paddings that are longer are cut.
@@ -25,19 +25,14 @@ const FRAME_BYTES: u64 = 256 << 10;
 const HEARTBEAT: Duration = Duration::from_secs(5);
 
 /// Serves the slave whose log ends at `end`, until the connection fails.
-pub fn serve_slave(
-    node: &Arc<Node>,
-    network: &Network,
-    mut stream: Stream,
-    end: Position,
-) -> Result<()> {
+pub fn serve_slave(node: &Arc<Node>, mut stream: Stream, end: Position) -> Result<()> {
     let log = node.engine.log();
     let turn = check_leads(&node.state.lock())?;
     // An empty slave accepts the start of any segment.
     let first = log.snapshot().segments().first().map_or(log.start(), |first| first.base());
     let next = if end == Position::ZERO { first } else { end };
     let session = Session::new(node, stream.address());
-    let boundary = find_boundary(node, &session, network, next)?;
+    let boundary = find_boundary(node, &session, next)?;
     let leader = Arc::clone(node);
     let mut writer = stream.try_clone()?;
     let sender = spawn("slave", node.engine.root(), move || {
@@ -45,7 +40,7 @@ pub fn serve_slave(
         outcome.unwrap_or_else(|error| log::info!("stopped sending to a slave: {error}"));
         writer.shutdown();
     })?;
-    let Err(error) = read_acknowledgements(node, &session, network, &mut stream, turn, end);
+    let Err(error) = read_acknowledgements(node, &session, &mut stream, turn, end);
     log::info!("a slave has disconnected: {error}");
     stream.shutdown();
     drop(sender.join());
@@ -53,12 +48,7 @@ pub fn serve_slave(
 }
 
 /// Returns the first position at or after the end of a slave where a record begins.
-fn find_boundary(
-    node: &Node,
-    session: &Session<'_>,
-    network: &Network,
-    end: Position,
-) -> Result<Position> {
+fn find_boundary(node: &Node, session: &Session<'_>, end: Position) -> Result<Position> {
     let log = node.engine.log();
     let len = node.engine.options().segment_size;
     let refuse = |kind, text: &str, limit: Position| {
@@ -77,7 +67,7 @@ fn find_boundary(
     let record = if end < log.visible().end() {
         log.raw().record_around(Position::new(end.get() / len * len), end)?
     } else {
-        let start = session.last_boundary(network, end)?;
+        let start = session.last_boundary(end)?;
         let head = log.raw().read_copyable(start, 4)?;
         start..start + u64::from(read_i32(&head, 0).map_or(0, i32::unsigned_abs))
     };
@@ -94,7 +84,6 @@ fn find_boundary(
 fn read_acknowledgements(
     node: &Node,
     session: &Session<'_>,
-    network: &Network,
     stream: &mut Stream,
     turn: u64,
     end: Position,
@@ -105,12 +94,7 @@ fn read_acknowledgements(
         if position <= node.engine.log().flushed() {
             // Slaves have no id, so those of one host count once.
             let name = stream.address().ip().to_string();
-            session.acknowledge(
-                turn,
-                session.last_boundary(network, position)?,
-                (0, name),
-                None,
-            )?;
+            session.acknowledge(turn, session.last_boundary(position)?, (0, name), None)?;
         }
         stream.read_exact(&mut bytes)?;
     }

@@ -21,7 +21,7 @@ use spanlog_engine::maintenance::mover::{Mover, move_step};
 use spanlog_engine::maintenance::scrub::{Scrubber, scrub_step};
 use spanlog_engine::options::{Durability, OnDamage};
 use spanlog_engine::read::ReadOnlyView;
-use spanlog_engine::recovery::{Opened, Recovery, Rewind};
+use spanlog_engine::recovery::{Gaps, Opened, Recovery, Rewind};
 use spanlog_engine::{Engine, recovery};
 
 use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
@@ -140,10 +140,31 @@ impl LocalStore {
         options: &Options,
         rewind: Option<Rewind>,
     ) -> Result<Self> {
+        let gaps = if rewind.is_some() { Gaps::Refused } else { Gaps::Fetched };
+        Self::recover_with_gaps(disk, clock, root, options, rewind, gaps)
+    }
+
+    /// See [`Store::give_up_end`](crate::Store::give_up_end).
+    pub fn give_up_end(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<()> {
+        let options = with_implied(options, can_refetch(disk.as_ref(), root, options))?;
+        let clock = Arc::new(Clock::system());
+        Self::recover_with_gaps(disk, &clock, root, &options, None, Gaps::FetchedWithEnd).map(drop)
+    }
+
+    /// `gaps` applies only to a member of a group.
+    fn recover_with_gaps(
+        disk: &Arc<dyn Disk>,
+        clock: &Arc<Clock>,
+        root: &Path,
+        options: &Options,
+        rewind: Option<Rewind>,
+        gaps: Gaps,
+    ) -> Result<Self> {
         options.validate()?;
         // Also without the options of replication, which another process may supply later.
-        let is_member = !options.read_only
-            && saved_group(disk.as_ref(), root).is_ok_and(|group| group.is_some());
+        let has_group = saved_group(disk.as_ref(), root).is_ok_and(|group| group.is_some());
+        let gaps = if has_group { gaps } else { Gaps::Refused };
+        let is_member = has_group && !options.read_only;
         if is_member {
             replace_lost_watermark(disk.as_ref(), root)?;
         }
@@ -151,7 +172,7 @@ impl LocalStore {
             || options.replicates() && options.on_damage == OnDamage::Truncate
             || options.on_damage == OnDamage::Refuse && can_refetch(disk.as_ref(), root, options);
         let load = |engine: &Arc<Engine>| {
-            if options.replicates() && !options.allow_offline {
+            if options.replicates() && !options.allow_offline && !is_member {
                 check_present(&engine.directories().all(), "replication needs the whole log")?;
             }
             if options.replicates() {
@@ -161,7 +182,15 @@ impl LocalStore {
             let cursors = SavedCursors::recover(engine, &journal)?;
             Ok((journal, cursors))
         };
-        let opened = recovery::open(disk, clock, root, &options.for_engine(), rewind, &load)?;
+        let opened = recovery::open_with_gaps(
+            disk,
+            clock,
+            root,
+            &options.for_engine(),
+            rewind,
+            gaps,
+            &load,
+        )?;
         let was_clean = opened.recovery.was_clean;
         let store = Self::new(opened, disk, options);
         if options.replicates() && !options.read_only {

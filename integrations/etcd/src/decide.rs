@@ -4,6 +4,8 @@
 //! or can still get from a swap that is under way. So each member has all acknowledged records and
 //! may take over, and the old leader cannot acknowledge anything once it has done so. Times only
 //! decide when a node counts as failed.
+//!
+//! A member that has lost a disk still acknowledges new records, but cannot lead until healed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -106,7 +108,17 @@ impl Decider {
             }
             _ => {}
         }
-        let decision = self.select_role(Facts { view: &view, report, now_ms });
+        let mut decision = self.select_role(Facts { view: &view, report, now_ms });
+        // If each node lacks a part of the log, they have to heal before one of them can lead.
+        if let Some(Assignment { role: NodeRole::Waiting { .. }, peers, .. }) =
+            &mut decision.assignment
+        {
+            for (name, other) in &view.nodes {
+                if *name != self.name && other.group_id != 0 && other.group_id == report.group_id {
+                    peers.push(name.clone());
+                }
+            }
+        }
         if decision.swap.is_some() {
             self.swap_revision = Some(view.revision);
         }
@@ -121,6 +133,7 @@ impl Decider {
             group_id: report.group_id,
             epoch: report.epoch,
             can_lead: report.can_lead,
+            has_end: report.has_end,
             is_full: report.is_full,
             wants_to_lead: report.promotion == Promotion::Planned,
             progress: is_electing.then(|| progress(report)),
@@ -272,11 +285,11 @@ impl Decider {
 
         let mut next = self.with_current_members(facts, group, &leadership);
         let mut has_changed = next != *group || leadership.awaited.len() > wanted.len();
-        let is_complete = |&incarnation: &u64| {
-            connected(report, incarnation).is_some_and(|follower| follower.is_complete)
+        let is_caught_up = |&incarnation: &u64| {
+            connected(report, incarnation).is_some_and(|follower| follower.is_caught_up)
         };
         // Until then, only this node may have reached the epoch.
-        if let Some(end) = report.acknowledged.filter(|_| followers(&next).iter().all(is_complete))
+        if let Some(end) = report.acknowledged.filter(|_| followers(&next).iter().all(is_caught_up))
         {
             has_changed |= report.log_epoch > group.floor.log_epoch;
             let floor = Progress { log_epoch: report.log_epoch, position: end.get() };
@@ -307,7 +320,7 @@ impl Decider {
         let mut next = Group { min_followers: report.min_followers, ..group.clone() };
         for (name, node) in &view.nodes {
             let is_ready = |follower: &FollowerReport| {
-                follower.is_in_sync && follower.is_complete && follower.lag_ms <= PROMPT_MS
+                follower.is_in_sync && follower.is_caught_up && follower.lag_ms <= PROMPT_MS
             };
             if connected(report, node.incarnation).is_some_and(is_ready) {
                 next.in_sync.insert(name.clone(), node.incarnation);
@@ -391,15 +404,26 @@ impl Leadership {
 /// is not registered, has a wrong disk. Either a member has not restarted, or one of
 /// `min_followers` others is right.
 pub fn has_whole_log(view: &View, group: &Group) -> bool {
+    has_right_node(view, group, |node| node.can_lead)
+}
+
+/// Like [`has_whole_log`], for the last records. The earlier ones may need the caller's disks.
+pub fn has_end_of_log(view: &View, group: &Group) -> bool {
+    has_right_node(view, group, |node| node.has_end)
+}
+
+fn has_right_node(view: &View, group: &Group, is_fit: impl Fn(&Node) -> bool) -> bool {
     if is_outdated(view, group) {
         return false;
     }
     let is_valid = |node: &&Node| {
-        node.can_lead && node.group_id == group.group_id && node.progress >= Some(group.floor)
+        is_fit(node) && node.group_id == group.group_id && node.progress >= Some(group.floor)
     };
     let members = group.in_sync.keys().filter_map(|name| view.nodes.get(name));
     let valid = members.filter(is_valid).count();
-    view.heirs(group).next().is_some() || valid >= group.min_followers.max(1) as usize
+    let is_heir =
+        |(name, node): (&String, &Node)| is_fit(node) && group.has(name, node.incarnation);
+    view.nodes.iter().any(is_heir) || valid >= group.min_followers.max(1) as usize
 }
 
 /// Returns true if etcd was restored from a backup, so that its epochs would be used twice.

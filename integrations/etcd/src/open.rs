@@ -1,6 +1,7 @@
-//! Opens the store of a node, and gives it a new log if its own is damaged.
+//! Opens the store of a node, and gives up the end of its log, or all of it, if that fails.
 
 use std::path::{self, Path};
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use spanlog::internal::disk::OsDisk;
 use spanlog::{Error, ErrorKind, Options, Result, Store};
 
 use crate::args::EtcdArgs;
-use crate::decide::has_whole_log;
+use crate::decide::{has_end_of_log, has_whole_log};
 use crate::keys::{Group, SEGMENT_SIZE, View};
 use crate::session::Session;
 
@@ -25,10 +26,17 @@ const POLL: Duration = Duration::from_millis(20);
 enum Verdict {
     /// etcd is down, or the other nodes may lack acknowledged messages.
     Unknown,
-    /// Other nodes have all acknowledged messages.
+    /// Other nodes have the acknowledged messages that this one has to give up.
     Replaceable,
     /// The log is not known to be a copy of that of the group.
     Unrelated,
+}
+
+/// What a store that does not open has to give up, and so what other nodes must have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Loss {
+    End,
+    WholeLog,
 }
 
 impl EtcdArgs {
@@ -36,8 +44,9 @@ impl EtcdArgs {
     /// shared, `min_followers` is 1 unless given, and a new store gets the segment size of its
     /// group. Waits for etcd if necessary, and returns `None` once `is_canceled` returns true.
     ///
-    /// If the store has lost files or a disk, this waits until another node is known to have all
-    /// acknowledged messages, and then discards its log.
+    /// A store that has lost segments or a disk opens without them. If the end of its log may be
+    /// among them, this first waits until another node is known to have that. After other damage,
+    /// it waits until one has all acknowledged messages, and then discards its log.
     ///
     /// # Errors
     /// `Invalid` for wrong options, and those of [`Store::open`].
@@ -49,9 +58,10 @@ impl EtcdArgs {
     ) -> Result<Option<Store>> {
         let group = self.group(options)?.to_owned();
         *options = complete(options.clone())?;
-        let disk = OsDisk::for_store(root)?;
+        let disk = Arc::new(OsDisk::for_store(root)?);
         let name = self.advertise.clone().or(options.peer_listen.map(|at| at.to_string()));
         let mut verdict = Verdict::Unknown;
+        let mut loss = Loss::End;
         while !is_canceled() {
             let error = match self.try_open(root, options, is_canceled) {
                 Err(error) if is_damage(&error) => error,
@@ -64,9 +74,24 @@ impl EtcdArgs {
                 }
                 outcome => return outcome,
             };
+            if verdict == Verdict::Replaceable && loss == Loss::End {
+                log::warn!("giving up the end of the log, to copy it from the group: {error}");
+                verdict = Verdict::Unknown;
+                match Store::give_up_end(disk.clone(), root, options) {
+                    Err(error) if is_damage(&error) => loss = Loss::WholeLog,
+                    Err(error) if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Full) => {
+                        log::warn!("cannot give up the end of the log yet: {error}");
+                    }
+                    outcome => outcome?,
+                }
+                continue;
+            }
+            if error.kind() != ErrorKind::Offline {
+                loss = Loss::WholeLog;
+            }
             if verdict == Verdict::Replaceable {
                 log::warn!("discarding the log, to copy it from the group: {error}");
-                *options = match Store::discard_log(&disk, root, options) {
+                *options = match Store::discard_log(disk.as_ref(), root, options) {
                     // Another process of this node is opening the store. Opening waits for it, and
                     // shows whether the damage is still there.
                     Err(error) if error.kind() == ErrorKind::Locked => {
@@ -78,7 +103,7 @@ impl EtcdArgs {
                 };
                 return self.try_open(root, options, is_canceled);
             }
-            let saved = Store::saved_group(&disk, root).unwrap_or_default();
+            let saved = Store::saved_group(disk.as_ref(), root).unwrap_or_default();
             // Segment directories may have outlived the disk of the root, and the id with it.
             let may_have_new_root =
                 error.kind() == ErrorKind::Foreign && verdict == Verdict::Unknown;
@@ -94,7 +119,7 @@ impl EtcdArgs {
             };
             log::warn!("the store is damaged; waiting for another node with the log: {error}");
             let session = Session::start(self, Some(&group))?;
-            verdict = self.watch_for_copy(&session, &is_copy_of, is_canceled);
+            verdict = self.watch_for_copy(&session, loss, &is_copy_of, is_canceled);
         }
         Ok(None)
     }
@@ -121,6 +146,7 @@ impl EtcdArgs {
     fn watch_for_copy(
         &self,
         session: &Session,
+        loss: Loss,
         is_copy_of: &dyn Fn(&Group) -> bool,
         is_canceled: &dyn Fn() -> bool,
     ) -> Verdict {
@@ -131,7 +157,7 @@ impl EtcdArgs {
         while !is_canceled() {
             session.keep_lease();
             let mut verdict =
-                session.view().map_or(Verdict::Unknown, |view| judge(&view, is_copy_of));
+                session.view().map_or(Verdict::Unknown, |view| judge(&view, loss, is_copy_of));
             // An etcd whose disk hangs still answers, but lets no key expire.
             if verdict == Verdict::Replaceable && last_commit.elapsed() > lease / 4 {
                 if session.can_commit() {
@@ -157,9 +183,10 @@ impl EtcdArgs {
 }
 
 /// Returns what one view shows. It may still have the keys of nodes that have ended.
-fn judge(view: &View, is_copy_of: &dyn Fn(&Group) -> bool) -> Verdict {
+fn judge(view: &View, loss: Loss, is_copy_of: &dyn Fn(&Group) -> bool) -> Verdict {
     match view.group.as_ref().filter(|group| is_copy_of(group)) {
         Some(group) if has_whole_log(view, group) => Verdict::Replaceable,
+        Some(group) if loss == Loss::End && has_end_of_log(view, group) => Verdict::Replaceable,
         Some(_) => Verdict::Unknown,
         None => Verdict::Unrelated,
     }

@@ -97,7 +97,7 @@ impl Machine {
             report.is_connected = now_ms - link.heard_ms < PEER_TIMEOUT_MS;
             report.is_in_sync =
                 self.in_sync().is_some_and(|in_sync| in_sync.contains(&incarnation));
-            report.is_complete = link.end >= start.max(self.acknowledged);
+            report.is_caught_up = link.end >= start.max(self.acknowledged);
             report.lag_ms = now_ms - link.caught_up_ms;
             report
         };

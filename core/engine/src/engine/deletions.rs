@@ -121,22 +121,31 @@ pub fn keep_remaining(
 /// Returns the end of the last segment with an indexed record of the queue, deleted or not, or at
 /// most the start of the log if there is none. Reads the log if the index is unreadable.
 pub fn records_end(engine: &Engine, queue: &ConsumeQueue) -> Result<Position> {
+    records_end_below(engine, queue, queue.entry_bounds().max.get())
+}
+
+/// Like [`records_end`], for the messages below the offset `end`.
+pub fn records_end_below(engine: &Engine, queue: &ConsumeQueue, end: u64) -> Result<Position> {
     let bounds = queue.entry_bounds();
-    if bounds.min == bounds.max {
+    if end.min(bounds.max.get()) <= bounds.min.get() {
         return Ok(Position::ZERO);
     }
-    let last = match release::position_before(queue, bounds.max.get()) {
+    let last = match release::position_before(queue, end) {
         Some(last) => Some(last),
-        None => last_in_log(engine, queue)?,
+        None => last_in_log(engine, queue, end)?,
     };
     let segment_len = engine.options.segment_size;
     Ok(Position::new(last.map_or(0, |last| (last.get() + 1).next_multiple_of(segment_len))))
 }
 
-fn last_in_log(engine: &Engine, queue: &ConsumeQueue) -> Result<Option<Position>> {
+fn last_in_log(engine: &Engine, queue: &ConsumeQueue, end: u64) -> Result<Option<Position>> {
     let mut last = None;
     let errors = engine.log.walk(engine.log.start()..engine.indexed(), &mut |view| {
-        if view.has_index_entry() && view.queue() == queue.id() && view.topic() == queue.topic() {
+        if view.has_index_entry()
+            && view.queue() == queue.id()
+            && view.topic() == queue.topic()
+            && view.queue_offset().get() < end
+        {
             last = Some(view.position());
         }
     })?;

@@ -45,10 +45,8 @@ impl OffsetSet {
 }
 
 /// Returns the parts of `ranges` that are not in `others`. Both are in order.
-pub(crate) fn without(
-    ranges: &[Range<Position>],
-    others: &[Range<Position>],
-) -> Vec<Range<Position>> {
+#[must_use]
+pub fn without(ranges: &[Range<Position>], others: &[Range<Position>]) -> Vec<Range<Position>> {
     let mut parts = Vec::new();
     for range in ranges {
         let mut at = range.start;

@@ -213,7 +213,8 @@ fn fits_gap(engine: &Engine, found: &SegmentLocation) -> bool {
         && (registry.missing_with(found.base) != [found.directory] || has_stale);
     !engine.checkpoints.built_with_gaps()
         && !engine.options.read_only
-        && !engine.log.acks.are_required()
+        // A node may have replaced later records.
+&& engine.log.acks.acknowledged().is_none_or(|end| found.base + found.len <= end)
         && found.len == registry.segment_len
         && base.is_multiple_of(found.len)
         && found.base + found.len <= engine.log.flushed()

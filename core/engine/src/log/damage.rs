@@ -13,8 +13,8 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::envelope::{self, Kind};
+use crate::log::Peers;
 use crate::log::scrubbed::{EntryName, EntryState, Pass, Scrubbed, sum_lengths};
-use crate::log::{Suspect, Suspects};
 use crate::record::MessageView;
 
 /// With more ranges than this, the closest ones of a segment are joined. Further suspects are
@@ -83,17 +83,14 @@ pub struct DamageList {
     pub(crate) witness: OnceLock<Weak<dyn Witness>>,
     /// Wakes the step that examines suspects and saves the list.
     pub(crate) notifier: Arc<Notifier>,
-    /// Set by a caller that repairs corrupt records.
-    pub(crate) suspects: OnceLock<Arc<Suspects>>,
+    /// Set by a caller that heals the log from other nodes.
+    pub(crate) peers: OnceLock<Arc<Peers>>,
 }
 
 impl DamageList {
     /// Has the records at `positions` examined, and repaired if that is possible. Uses no disk.
     #[cold]
     pub fn suspect(&self, positions: Range<Position>) {
-        if let Some(suspects) = self.suspects.get() {
-            suspects.add(Suspect::Record(positions.start));
-        }
         let state = &mut *self.state.lock();
         let listed = state.listed.iter().map(|listed| &listed.range.positions);
         let is_known = listed.chain(&state.suspected).any(|known| covers(known, &positions));

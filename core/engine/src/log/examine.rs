@@ -5,9 +5,9 @@ use std::sync::{Arc, Weak};
 
 use crate::base::offsets::Position;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::Log;
 use crate::log::damage::{DamageCause, DamagedRange, Witness};
 use crate::log::sectors::{Limit, Sectors};
+use crate::log::{FailedFile, Log};
 use crate::record::{
     Content, MessageView, PADDING_BYTES, SIZE_PREFIX_BYTES, Search, check_size, classify,
     is_padding,
@@ -66,7 +66,11 @@ pub(crate) fn examine_with(
         return Ok(positions.end);
     }
     examiner.witness = log.damage.witness.get().and_then(Weak::upgrade);
-    let (mut examined, mut found) = examiner.run(positions, visit)?;
+    let (mut examined, mut found) = examiner.run(positions, visit).inspect_err(|_| {
+        if let Some(peers) = log.damage.peers.get() {
+            peers.add_failed(FailedFile::Segment(examiner.base));
+        }
+    })?;
     // A good page in the cache may hide a bad one on the device.
     if effort != Effort::Scrub && log.damage.has_any_in(&examined) {
         examiner.bypass_cache(log);

@@ -152,7 +152,10 @@ impl Failover<'_> {
                         target = self.replace(&target, used, &MoveReason::Failed(error))?;
                     }
                 }
-                Err(CopyError::Source(error)) if self.may_omit(&error, reason) => {
+                // Other nodes may have the unflushed records, so one of them had better take over.
+                Err(CopyError::Source(error))
+                    if self.may_omit(&error, reason) && !is_replicated(self.log) =>
+                {
                     let prefix = self.longer_prefix(&source).ok_or(CopyError::Source(error))?;
                     self.unflushed = Some(prefix);
                     // Its space may be needed for the next one.
@@ -404,8 +407,8 @@ impl Failover<'_> {
         (self.hangs() || error.kind() == ErrorKind::Io || is_dropped)
             && !is_out_of_resources(error)
             && matches!(reason, MoveReason::Failed(_))
-            // Other nodes have all records, so one of them had better take over.
-            && !is_replicated(self.log)
+            // A member of a group fetches them again.
+            && (!is_replicated(self.log) || self.log.damage.peers.get().is_some_and(|peers| peers.are_group))
             && self.prefix.is_none()
             && self.log.flushed() < self.segment.end()
     }

@@ -68,7 +68,7 @@ pub use fill::{can_fill, fill, save_bytes, save_file};
 pub use left_behind::LeftBehind;
 pub use read::{LogReader, Span};
 pub use recover::{Damaged, Scan, StopReason};
-pub use replica::{Acks, RawLog, Suspect, Suspects, Term};
+pub use replica::{Acks, FailedFile, Peers, RawLog, Term};
 pub use replica::{Ancestry, Descent, Lineage, not_the_end, read_acknowledged};
 pub use salvage::{as_precaution, rewrite, written_after};
 pub use scrubbed::{Pace, Pass};

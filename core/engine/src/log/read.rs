@@ -133,7 +133,7 @@ impl LogReader {
     /// Returns true if corrupt records can be repaired.
     #[must_use]
     pub(crate) fn can_repair(&self) -> bool {
-        self.damage.as_ref().is_some_and(|damage| damage.suspects.get().is_some())
+        self.damage.as_ref().is_some_and(|damage| damage.peers.get().is_some())
     }
 
     /// Has the record at `position` examined, and repaired if that is possible.
@@ -417,7 +417,7 @@ impl LogReader {
         let (segment, range) = self.file_at(position)?;
         let segment = Arc::clone(segment);
         let map = segment.map().inspect_err(|error| {
-            if error.kind() == ErrorKind::Corrupt {
+            if error.kind() == ErrorKind::Corrupt || self.can_repair() {
                 self.suspect(position);
             }
         })?;

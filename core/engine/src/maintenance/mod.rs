@@ -6,6 +6,5 @@ pub mod heal;
 pub mod loss;
 pub mod mirror;
 pub mod mover;
-pub mod repair;
 pub mod scrub;
 pub mod truncate;

@@ -5,7 +5,7 @@ use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::error::Result;
 use crate::files::{SAVED, private_dir};
-use crate::log::salvage;
+use crate::log::{LogState, salvage};
 use crate::maintenance::cleaner::{Cleaner, trim_derived};
 
 /// Removes the records from `end` on, and releases their queue offsets. They are saved in a
@@ -15,6 +15,11 @@ pub fn truncate(engine: &Engine, end: Position) -> Result<()> {
     let log = &engine.log;
     engine.check_writable()?;
     log.flush_to(log.appended())?;
+    if log.snapshot().prefixes().iter().any(|prefix| end < prefix.range.end) {
+        // Only an opening can make a prefix shorter.
+        log.status.poison("records that are offline have to be truncated");
+        return log.status.check_not(LogState::Poisoned);
+    }
     engine.index_to(end)?;
     let dir = private_dir(&engine.root).join(SAVED);
     match salvage(engine.disk.as_ref(), &log.snapshot(), end, &dir) {

@@ -25,5 +25,3 @@ pub use queue::{end_of_lost, end_of_offline, end_of_unreadable, read_queue};
 pub use read_only::{ReadOnlyView, retry_reading};
 pub use seek_time::{Boundary, offset_at, position_before};
 pub use watch::Watcher;
-
-pub(crate) use batch::is_light_topic;

@@ -12,7 +12,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::QUEUES;
 use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry, check_backfilled};
 use crate::index::consume_queue::{end_of_placeholders, end_of_unused};
-use crate::log::{DamagedRange, EntryName, LogReader, Suspect, confirm_damage};
+use crate::log::{DamagedRange, EntryName, FailedFile, LogReader, confirm_damage};
 use crate::options::OnDamage;
 use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, is_light_topic};
 use crate::record::MIN_RECORD_BYTES;
@@ -117,10 +117,13 @@ pub(super) fn read_with(
             return Ok(Batch::empty(engine, ReadStatus::TooSmall, queue.bounds().min, bounds));
         }
         Err(error) => {
-            if let Some(suspects) = engine.log.damage.suspects.get()
+            // The scrub repairs a corrupt entry, but not its file.
+            if let Some(peers) = engine.log.damage.peers.get()
                 && !is_out_of_resources(&error)
+                && error.path().is_some_and(|path| path.starts_with(engine.root.join(QUEUES)))
+                && (error.kind() != ErrorKind::Corrupt || engine.queues.has_lost_file())
             {
-                suspects.add(Suspect::Entry(topic.to_owned(), queue.id(), batch.next));
+                peers.add_failed(FailedFile::Queue(topic.to_owned(), queue.id(), batch.next));
             }
             return Err(error);
         }

@@ -17,7 +17,7 @@ use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::IndexEntry;
 use crate::index::consume_queue::placeholders::added_end;
 use crate::record::{MIN_RECORD_BYTES, MessageView};
-use crate::recovery::survey::{Survey, may_continue_partly};
+use crate::recovery::survey::{Survey, fetches_gaps, may_continue_partly};
 
 /// The limit for all queues together. An invalid file must not use up the memory.
 const MAX_PLACEHOLDERS: u64 = 1 << 25;
@@ -39,7 +39,7 @@ impl Bridge {
     /// Returns `None` if no directory is missing, or the root cannot tell what may be there.
     /// `restored` is the result of [`Survey::restore_queues`].
     pub(super) fn plan(survey: &Survey, restored: Option<Position>) -> Result<Option<Self>> {
-        if survey.clean || !may_continue_partly(survey) {
+        if survey.clean || fetches_gaps(survey) || !may_continue_partly(survey) {
             return Ok(None);
         }
         let Some(saved) = &survey.watermarks else { return Ok(None) };

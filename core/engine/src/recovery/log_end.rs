@@ -10,7 +10,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::fill;
 use crate::options::OnDamage;
 use crate::recovery::scan::Recovery;
-use crate::recovery::survey::{Survey, awaits_files};
+use crate::recovery::survey::{Gaps, Survey, awaits_files, fetches_gaps};
 
 impl Survey {
     /// Returns how far the log reaches according to the watermarks and the queues. This is past
@@ -64,6 +64,11 @@ impl Survey {
         built_with_gaps: bool,
     ) -> Option<String> {
         if self.end_of_lost(report.end).is_some() {
+            return None;
+        }
+        // Readers of a node need only what is acknowledged. For a writer, see `settle_end`.
+        if fetches_gaps(self) || self.gaps != Gaps::Refused && self.acknowledged <= Some(report.end)
+        {
             return None;
         }
         let offline = self.directories.drives().offline();

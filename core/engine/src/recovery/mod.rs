@@ -7,6 +7,7 @@
 
 mod bridge;
 mod first_use;
+mod gaps;
 mod keys;
 mod log_end;
 mod new_root;
@@ -17,7 +18,7 @@ mod rewind;
 mod scan;
 mod survey;
 
-pub use open::{Opened, open, unique_ids};
+pub use open::{Opened, open, open_with_gaps, unique_ids};
 pub use rewind::Rewind;
 pub use scan::Recovery;
-pub use survey::{Survey, condemn_log, find_root};
+pub use survey::{Gaps, Survey, condemn_log, find_root};

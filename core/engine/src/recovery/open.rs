@@ -9,8 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use super::gaps::{allow_gaps, end_at_unknown_gap, index_until_gap, settle_end};
 use super::new_root::restore_checkpoint;
-use super::survey::{is_new_root, may_continue_partly, why_all_are_needed};
+use super::survey::{Gaps, fetches_gaps, is_new_root, may_continue_partly, why_all_are_needed};
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
@@ -75,9 +76,22 @@ pub fn open<T>(
     rewind: Option<Rewind>,
     load: &dyn Fn(&Arc<Engine>) -> Result<T>,
 ) -> Result<Opened<T>> {
+    open_with_gaps(disk, clock, root, options, rewind, Gaps::Refused, load)
+}
+
+/// Like [`open()`], for a store that may have other nodes.
+pub fn open_with_gaps<T>(
+    disk: &Arc<dyn Disk>,
+    clock: &Arc<Clock>,
+    root: &Path,
+    options: &Options,
+    rewind: Option<Rewind>,
+    gaps: Gaps,
+    load: &dyn Fn(&Arc<Engine>) -> Result<T>,
+) -> Result<Opened<T>> {
     options.validate()?;
     if options.read_only {
-        let opened = open_read_only(&ReadOnlyDisk::new(disk), clock, root, options, load)?;
+        let opened = open_read_only(&ReadOnlyDisk::new(disk), clock, root, options, gaps, load)?;
         opened.engine.directories.options().warn_of_ignored(options);
         return Ok(opened);
     }
@@ -89,14 +103,14 @@ pub fn open<T>(
         with_reserve(disk.as_ref(), &root, || restore_root(disk.as_ref(), &root, options))?;
     }
     if let Some(rewind) = rewind {
-        Survey::checked(disk, clock, &root, &options.clone().allow_offline(false))?
+        Survey::checked(disk, clock, &root, &options.clone().allow_offline(false), Gaps::Refused)?
             .rewind(rewind)?;
     }
     let mut is_whole = false;
     let opened = rebuilding_bad_files(disk.as_ref(), &root, || {
         // Any file that is missing may have to be created, also on a full disk.
         with_reserve(disk.as_ref(), &root, || {
-            Survey::checked(disk, clock, &root, options)?.recover(clock, &mut is_whole, load)
+            Survey::checked(disk, clock, &root, options, gaps)?.recover(clock, &mut is_whole, load)
         })
     });
     if opened.is_err() && is_whole {
@@ -116,6 +130,7 @@ fn open_read_only<T>(
     clock: &Arc<Clock>,
     root: &Path,
     options: &Options,
+    gaps: Gaps,
     load: &dyn Fn(&Arc<Engine>) -> Result<T>,
 ) -> Result<Opened<T>> {
     let disk: Arc<dyn Disk> = view.clone();
@@ -123,7 +138,7 @@ fn open_read_only<T>(
     ignoring_bad_files(view, &root, || {
         retry_reading(|| {
             let deleted = read_deletions(disk.as_ref(), &root)?;
-            let survey = Survey::checked(&disk, clock, &root, options)?;
+            let survey = Survey::checked(&disk, clock, &root, options, gaps)?;
             let saved = survey.watermarks.clone();
             let opened = survey.recover(clock, &mut false, load)?;
             if let Some(saved) = saved {
@@ -222,6 +237,7 @@ impl Survey {
         clock: &Arc<Clock>,
         root: &Path,
         options: &Options,
+        gaps: Gaps,
     ) -> Result<Self> {
         let mut survey = Self::new(disk, clock, root, options)?;
         survey.inventory.check_files()?;
@@ -234,12 +250,19 @@ impl Survey {
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;
         }
+        allow_gaps(&mut survey, gaps);
         if !options.allow_offline {
             survey.check_no_segment_is_missing(options.read_only)?;
         }
         if may_continue_partly(&survey) && replace_last_segment(&survey)? {
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;
+            allow_gaps(&mut survey, gaps);
+        }
+        if fetches_gaps(&survey) && end_at_unknown_gap(&survey)? {
+            drop(survey);
+            survey = Self::new(disk, clock, root, options)?;
+            allow_gaps(&mut survey, gaps);
         }
         survey.queues.detect_case(disk.as_ref(), root)?;
         Ok(survey)
@@ -292,6 +315,10 @@ impl Survey {
         self.prepare_replay(from, is_restored, built_with_gaps)?;
         // The file may be older than the offset table, which only covers acknowledged records.
         self.acknowledged = self.acknowledged.map(|saved| saved.max(from));
+        let mut acknowledged = self.acknowledged;
+        if fetches_gaps(&self) {
+            acknowledged = Some(index_until_gap(&mut self, from));
+        }
         let mut scan = Scan::new(self.snapshot.clone(), from);
         let mut report = Recovery::default();
         let mut last = match &self.offset_table {
@@ -314,6 +341,11 @@ impl Survey {
         drop(scan);
 
         // Find the start and the end of the log, and what is missing in between.
+        if fetches_gaps(&self)
+            && let Some(acknowledged) = acknowledged
+        {
+            report.end = settle_end(&self, report.end, acknowledged)?;
+        }
         let found_end = report.end;
         let expected = self.expected_end(&mut report)?;
         assert!(report.end <= expected, "the log is expected to reach at least its last record");
@@ -373,8 +405,9 @@ impl Survey {
         let log = self.log(clock, recovered);
         log.lineage.load(report.end)?;
         self.reserve_offsets(&report, is_restored, checks_files, floors.as_mut())?;
-        self.hide_unacknowledged(&log)?;
-        let indexer = Indexer::new(log.acknowledged_end(), last, &self.disk.limits());
+        self.hide_unacknowledged(&log, acknowledged)?;
+        let limit = self.acknowledged.map_or(Position::MAX_STORED, |limit| limit.max(start));
+        let indexer = Indexer::new(log.acknowledged_end().min(limit), last, &self.disk.limits());
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
         let unflushed_from = if self.was_left_open() { Some(from) } else { None };
         let table = self.offset_table.take().filter(|_| is_restored);
@@ -433,8 +466,8 @@ impl Survey {
     }
 
     /// Limits readers of a replicated log to what was acknowledged. A read-only log ends there.
-    fn hide_unacknowledged(&self, log: &Log) -> Result<()> {
-        let Some(saved) = self.acknowledged else { return Ok(()) };
+    fn hide_unacknowledged(&self, log: &Log, acknowledged: Option<Position>) -> Result<()> {
+        let Some(saved) = acknowledged else { return Ok(()) };
         if log.status.is(LogState::ReadOnly) {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::new_root::may_be_unflushed;
-use super::survey::is_new_root;
+use super::survey::{fetches_gaps, is_new_root};
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
 use crate::error::{Error, ErrorKind, Result};
@@ -138,7 +138,7 @@ impl Survey {
     /// Returns true if ranges of the log may be offline that the queues need, given the result of
     /// [`Survey::restore_queues`]. They are rebuilt once the log is complete.
     pub(crate) fn builds_with_gaps(&self, restored: Option<Position>) -> bool {
-        if !self.partial {
+        if !self.partial || fetches_gaps(self) {
             return false;
         }
         let start = self.first_base();

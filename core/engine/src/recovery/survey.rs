@@ -25,6 +25,17 @@ use crate::log::read_acknowledged;
 use crate::options::{OnDamage, OptionScope, Options, Table};
 use crate::read::retry_reading;
 
+/// What an opening does if a replicated log lacks directories or segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gaps {
+    /// It fails.
+    Refused,
+    /// The caller fetches them from other nodes. It fails if the end of the log may be missing.
+    Fetched,
+    /// Likewise, but another node is known to have that end. So the log may become shorter.
+    FetchedWithEnd,
+}
+
 /// The files of a store, and the state that was saved when it was last open. Creating a survey
 /// changes nothing on disk, except that missing directories are created for a new store.
 #[derive(Debug)]
@@ -59,6 +70,8 @@ pub struct Survey {
     pub rocketmq: RocketmqCheckpoint,
     /// True if parts of the log may be in offline directories.
     pub partial: bool,
+    /// The choice of the caller, if it applies to this log.
+    pub(super) gaps: Gaps,
     /// Ranges that were abandoned with their directories.
     pub(crate) lost: Vec<Range<u64>>,
     /// The process that made the survey.
@@ -167,6 +180,9 @@ pub(super) fn awaits_files(survey: &Survey) -> bool {
 
 /// Returns why the store needs all its directories wherever its log ends, if it does.
 pub(super) fn why_all_are_needed(survey: &Survey) -> Option<&'static str> {
+    if survey.gaps != Gaps::Refused {
+        return None;
+    }
     let why = if survey.watermarks.is_none() {
         "no file shows how long the log was"
     } else if survey.acknowledged.is_some() {
@@ -184,6 +200,11 @@ pub(super) fn why_all_are_needed(survey: &Survey) -> Option<&'static str> {
 /// Returns true if the opening should try to continue the log without the missing directories.
 pub(super) fn may_continue_partly(survey: &Survey) -> bool {
     !survey.options.read_only && awaits_files(survey) && why_all_are_needed(survey).is_none()
+}
+
+/// Returns true if a node opens its log for writing, and fetches what is missing.
+pub(super) fn fetches_gaps(survey: &Survey) -> bool {
+    survey.gaps != Gaps::Refused && !survey.options.read_only
 }
 
 /// Returns true if the root takes over a log, and cannot tell whether that was closed.
@@ -314,6 +335,7 @@ impl Survey {
             floors: Floors::read(disk.as_ref(), &private.join(FLOORS))?,
             rocketmq: RocketmqCheckpoint::read(disk.as_ref(), root)?,
             partial: false,
+            gaps: Gaps::Refused,
             lost: registry.lost,
             process: process_number(),
             records_end: OnceLock::new(),
@@ -386,6 +408,12 @@ impl Survey {
     /// Returns the start of the first segment. Without one, that is 0, unless a follower has just
     /// started again: with a lower start, a later opening could take its old files for the log.
     pub(crate) fn first_base(&self) -> Position {
+        // A node gets its first segments back.
+        if fetches_gaps(self)
+            && let Some(saved) = &self.watermarks
+        {
+            return saved.start;
+        }
         if let Some(first) = self.snapshot.segments().first() {
             return first.base();
         }

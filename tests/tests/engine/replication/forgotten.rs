@@ -10,9 +10,8 @@ use spanlog::embedding::NodeRole;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::Disk;
 use spanlog::report::ReplicationState;
-use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
+use spanlog::{CursorOptions, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{ROOT, TOPIC};
 
 use super::{
@@ -484,7 +483,5 @@ fn a_failover_undoes_a_deletion_beside_a_bad_sector_in_its_index() {
     wait_for(&first, |report| report.acknowledged >= Some(end));
     suspend(&second);
     let role = NodeRole::Leader { in_sync: vec![report(&second).incarnation] };
-    let refusal = first.assign(&assignment(&first, 3, role)).err().map(|error| error.kind());
-    assert!(matches!(refusal, None | Some(ErrorKind::Io)), "{refusal:?}");
-    known_fault("bad-sector-stops-a-takeover", refusal.is_none());
+    first.assign(&assignment(&first, 3, role)).unwrap();
 }

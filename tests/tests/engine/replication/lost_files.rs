@@ -34,8 +34,15 @@ fn stop_member(directories: &[&str]) -> (Arc<Store>, Arc<Store>, Machine) {
 }
 
 /// Opens the store as `spanlog serve --etcd` does while the group is healthy.
-fn open_or_discard(machine: &Machine) -> Store {
-    machine.try_open().unwrap_or_else(|error| {
+pub fn open_or_discard(machine: &Machine) -> Store {
+    let opened = machine.try_open().or_else(|error| {
+        if error.kind() != ErrorKind::Offline {
+            return Err(error);
+        }
+        Store::give_up_end(machine.disk.clone(), ROOT, &machine.options)?;
+        machine.try_open()
+    });
+    opened.unwrap_or_else(|error| {
         let damage = [ErrorKind::Corrupt, ErrorKind::Offline, ErrorKind::Foreign];
         assert!(damage.contains(&error.kind()), "{error}");
         let disk = machine.disk.as_ref();
@@ -81,11 +88,14 @@ fn a_member_gets_the_content_of_any_file_that_it_has_lost() {
 
 /// As the leader, it would have the other nodes delete their copies.
 #[test]
-fn a_member_without_its_first_segment_does_not_open() {
+fn a_member_without_its_first_segment_cannot_lead_until_it_has_fetched_it() {
     let (leader, _second, stopped) = stop_member(&[]);
     let start = leader.watermarks().unwrap().start.get();
     stopped.disk.lose(format!("{ROOT}/commitlog/{start:020}").as_ref());
-    assert_eq!(stopped.try_open().unwrap_err().kind(), ErrorKind::Offline);
+    let store = stopped.open();
+    assert_eq!(store.watermarks().unwrap().start.get(), start);
+    assert!(!report(&store).can_lead);
+    assert_catches_up(&store, &leader);
 }
 
 #[test]
@@ -196,7 +206,7 @@ fn a_member_whose_segments_have_a_truncated_record_again_starts_again() {
 }
 
 #[test]
-fn a_leader_that_loses_a_file_while_it_runs_gives_up() {
+fn a_leader_that_loses_a_file_while_it_runs_fetches_it_or_gives_up() {
     for lost in [format!("consumequeue/{TOPIC}/0/{:020}", 0), format!("commitlog/{:020}", 4096)] {
         let machines = group::<2>().map(|machine| machine.with(&[("max_maps", "4")]));
         let stores = machines.each_ref().map(Machine::open);
@@ -205,7 +215,15 @@ fn a_leader_that_loses_a_file_while_it_runs_gives_up() {
         drop(stores);
         let [leader, follower] = machines.each_ref().map(Machine::open);
         elect(&leader, 2, &[&follower]);
-        machines[0].disk.lose(&Path::new(ROOT).join(lost));
+        machines[0].disk.lose(&Path::new(ROOT).join(&lost));
+        if lost.starts_with("commitlog") {
+            wait_for(&leader, |report| {
+                survivors(&leader).numbers.len() == 300
+                    && report.can_lead
+                    && report.fetched_bytes > 0
+            });
+            continue;
+        }
         wait_for(&leader, |report| !survivors(&leader).errors.is_empty() && !report.can_lead);
         drop(leader);
 

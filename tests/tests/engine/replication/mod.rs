@@ -5,6 +5,7 @@ mod forgotten;
 mod healing;
 mod journal;
 mod link;
+mod lost_disks;
 mod lost_files;
 mod policy;
 mod raw;

@@ -44,6 +44,7 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
             save_manifests(&engine.directories);
             review_briefly(&engine);
             save_damage(&engine);
+            engine.log.raw().wake_healer();
         }
         Ok(Next::At(now_ms.saturating_add_unsigned(delay_ms)))
     })

@@ -244,7 +244,7 @@ impl Indexing {
         let mut outcome = Ok(());
         // The copy that will replace a corrupt record may have other keys.
         let expects_repair = log.raw().expects_repair();
-        let is_given_up = !expects_repair && log.damage.suspects.get().is_some();
+        let is_given_up = !expects_repair && log.damage.peers.get().is_some();
         let mut corrupt = None;
         let walked = log.walk_chunk(range.start, &mut |view| {
             let position = view.position();

@@ -3,15 +3,15 @@
 mod acknowledged_file;
 mod acks;
 mod lineage;
+mod peers;
 mod raw;
 mod rounds;
-mod suspects;
 
 pub use acknowledged_file::read_acknowledged;
 pub use acks::{Acks, Term};
 pub use lineage::{Ancestry, Descent, Lineage};
+pub use peers::{FailedFile, Peers};
 pub use raw::{RawLog, not_the_end};
-pub use suspects::{Suspect, Suspects};
 
 use crate::log::{Log, LogState};
 

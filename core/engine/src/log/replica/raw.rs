@@ -10,7 +10,7 @@ use crate::log::commit_log::lock_between_appends;
 use crate::log::examine::Examiner;
 use crate::log::sectors::Sectors;
 use crate::log::tail::Tail;
-use crate::log::{Appender, Log, LogReader, LogState, Purpose, Suspects, truncate_log};
+use crate::log::{Appender, Log, LogReader, LogState, Peers, Purpose, truncate_log};
 use crate::record::{MessageView, PADDING_BYTES};
 
 /// The operations of a log that disregard its messages.
@@ -27,7 +27,7 @@ impl Log {
     }
 }
 
-impl<'a> RawLog<'a> {
+impl RawLog<'_> {
     /// Begins or ends [`LogState::Following`]. Appends that were admitted before the call have
     /// ended when it returns.
     pub fn set_fenced(&self, is_fenced: bool) {
@@ -50,16 +50,17 @@ impl<'a> RawLog<'a> {
         self.log.found_end
     }
 
-    /// Announces that the caller repairs corrupt records. Returns where readers report them.
+    /// Announces that the caller heals the log from other nodes.
     #[must_use]
-    pub fn collect_suspects(&self) -> Arc<Suspects> {
-        Arc::clone(self.log.damage.suspects.get_or_init(Arc::default))
+    pub fn heal_from(&self, peers: Peers) -> Arc<Peers> {
+        Arc::clone(self.log.damage.peers.get_or_init(|| Arc::new(peers)))
     }
 
-    /// Returns the result of [`RawLog::collect_suspects`], if that was called.
-    #[must_use]
-    pub fn suspects(&self) -> Option<&'a Arc<Suspects>> {
-        self.log.damage.suspects.get()
+    /// Wakes that caller, if there is one.
+    pub fn wake_healer(&self) {
+        if let Some(peers) = self.log.damage.peers.get() {
+            peers.notifier.notify_always();
+        }
     }
 
     /// Returns the visible bytes of `range`, but none past the end of a segment.
@@ -92,8 +93,8 @@ impl<'a> RawLog<'a> {
             let error = Error::new(ErrorKind::Invalid, "the position is past the end of the log");
             return Err(error.with_offset(position.get()).with_limit(reader.end().get()));
         }
-        let segment = reader.segment_at(position)?;
-        let end = range.end.min(reader.end()).min(segment.end());
+        let (segment, part) = reader.file_at(position)?;
+        let end = range.end.min(reader.end()).min(part.end);
         let mut bytes = vec![0; end.since(position) as usize];
         // Not through the mapping: a padding may cover a hole, which a full tmpfs cannot map.
         let file = segment.file_to_read()?;
@@ -232,8 +233,8 @@ impl<'a> RawLog<'a> {
     /// from the log then waits for that, because a wrong result would outlast the repair.
     #[must_use]
     pub fn expects_repair(&self) -> bool {
-        match self.log.damage.suspects.get() {
-            Some(suspects) => !suspects.has_unrepaired(),
+        match self.log.damage.peers.get() {
+            Some(peers) => !peers.were_asked_in_vain(),
             None => self.log.acks.are_required(),
         }
     }
@@ -246,18 +247,6 @@ impl<'a> RawLog<'a> {
         self.log.reader().suspect(view.position());
         let error = Error::new(ErrorKind::Corrupt, "a corrupt record is being repaired");
         Err(error.with_offset(view.position().get()))
-    }
-
-    /// Replaces corrupt bytes at `position` by `bytes`, durably. Requires: they are the bytes that
-    /// were appended there, and end within their segment.
-    pub fn overwrite(&self, position: Position, bytes: &[u8]) -> Result<()> {
-        let reader = self.log.reader_to(self.log.flushed.published());
-        let segment = reader.segment_at(position)?;
-        let range = position..position + bytes.len() as u64;
-        assert!(range.end <= segment.end().min(reader.end()), "only durable bytes are replaced");
-        segment.file()?.write_at(position - segment.base(), bytes)?;
-        self.log.damage.doubt_all();
-        segment.sync_bytes(range)
     }
 }
 

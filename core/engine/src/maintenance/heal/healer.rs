@@ -315,7 +315,8 @@ fn lost_ranges(engine: &Engine) -> Vec<Range<Position>> {
 }
 
 /// Sorts ranges, and joins those that touch.
-fn joined(mut ranges: Vec<Range<Position>>) -> Vec<Range<Position>> {
+#[must_use]
+pub fn joined(mut ranges: Vec<Range<Position>>) -> Vec<Range<Position>> {
     ranges.retain(|range| !range.is_empty());
     ranges.sort_by_key(|range| range.start);
     ranges.dedup_by(|next, range| {

@@ -26,7 +26,7 @@ Examples:
 
 In JSON the output is one object: root, was_clean, watermarks (start, flushed, indexed, appended),
 segment_size, store_bytes, capacity_bytes, index_bytes, root_disk, directories, segments, queues,
-offline, losses, scrub, refused, unfreed, poisoned, journal_damage, maps.
+offline, losses, scrub, refused, unfreed, poisoned, journal_damage, backup_age_ms, maps.
 
 The store is opened read-only, so another process may write it at the same time. Then, and after a
 crash, `flushed` is the position that was last saved; the log ends at `appended`.";

@@ -9,7 +9,7 @@ use spanlog_engine::engine::deletions::latest_store_ms;
 use spanlog_engine::engine::logged_checkpoint::is_checkpoint_part;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::segment::is_filler;
-use spanlog_engine::log::{Ancestry, Descent, Purpose};
+use spanlog_engine::log::{Ancestry, DamageCause, DamagedRange, Descent, Purpose};
 use spanlog_engine::maintenance::cleaner::skip_first_segment;
 use spanlog_engine::maintenance::mirror::Mirror;
 use spanlog_engine::options::OnDamage;
@@ -158,8 +158,12 @@ impl<'a> StoreCopy<'a> {
         let range = self.position..end;
         match part {
             Part::Records(runs, damaged) => {
-                for range in &damaged {
-                    self.omit(ErrorKind::Corrupt, range)?;
+                for DamagedRange { positions, cause } in &damaged {
+                    let kind = match cause {
+                        DamageCause::Corrupt => ErrorKind::Corrupt,
+                        DamageCause::Unreadable => ErrorKind::Io,
+                    };
+                    self.omit(kind, positions)?;
                 }
                 self.write(target, &runs)?;
             }
@@ -224,7 +228,10 @@ impl<'a> StoreCopy<'a> {
         log::warn!("the copy lacks the positions {}..{}: they are {state}", range.start, range.end);
         if !is_expected {
             let text = format!("all is copied except for records that are {state} in the source");
-            let error = Error::new(kind, text).at(self.source.engine.root());
+            let mut error = Error::new(kind, text);
+            if let Some((segment, _)) = self.source.engine.log().snapshot().file_at(range.start) {
+                error = error.at(segment.path());
+            }
             self.omission.get_or_insert(error.with_range(range.start.get()..range.end.get()));
         }
         self.update.map_or(Ok(()), |update| update.mirror.omit(range))
@@ -266,6 +273,7 @@ impl<'a> StoreCopy<'a> {
         if let Some(update) = self.update {
             update.mirror.save_losses()?;
             engine.lineage().save(self.ancestry.clone())?;
+            update.mirror.heal()?;
         }
         self.is_done = true;
         self.omission.take().map_or(Ok(()), Err)

@@ -80,7 +80,10 @@ impl StoreCopy<'_> {
     /// Requires: the copy is complete.
     #[doc(hidden)]
     pub fn close(self) -> Result<BackupReport> {
-        while self.target.run(Task::Clean)? == Next::Again {}
+        // In a restored store, cleaning might move jobs, which is left to its program.
+        if self.target.local()?.engine.lineage().is_backup() {
+            while self.target.run(Task::Clean)? == Next::Again {}
+        }
         self.target.close()?;
         if self.update.is_some()
             && self.ancestry.descent == Descent::Backup

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, Result};
-use spanlog_engine::log::{Log, examine};
+use spanlog_engine::log::{DamagedRange, Log, examine};
 use spanlog_engine::maintenance::loss::offline_positions;
 use spanlog_engine::record::{Content, MessageView, PADDING_BYTES, classify_structure};
 
@@ -41,7 +41,7 @@ impl Run {
 #[derive(Debug)]
 pub enum Part {
     /// The valid records of one segment, and the damaged ranges among them.
-    Records(Vec<Run>, Vec<Range<Position>>),
+    Records(Vec<Run>, Vec<DamagedRange>),
     /// Retention has deleted it.
     Expired,
     /// It was given up, or the log is a backup that never had it.
@@ -101,7 +101,7 @@ fn read_segment(log: &Log, range: &Range<Position>, limit: Position) -> Result<(
     examine(log, range.start..end.min(range.end), &mut |view| add(&mut runs, view))?;
     // This reading may have found a record where the first one has not.
     let end = runs.last().map_or(range.end.min(end), |run| run.end().max(range.end.min(end)));
-    let mut damaged: Vec<_> = log.damage().ranges().into_iter().map(|one| one.positions).collect();
-    damaged.retain(|damaged| damaged.start < end && range.start < damaged.end);
+    let mut damaged = log.damage().ranges();
+    damaged.retain(|one| one.positions.start < end && range.start < one.positions.end);
     Ok((Part::Records(runs, damaged), end))
 }

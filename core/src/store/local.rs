@@ -14,7 +14,7 @@ use spanlog_engine::engine::background::{
 };
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{ACKNOWLEDGED, LOCK, private_dir, with_remedy};
-use spanlog_engine::log::{Descent, end_incomplete_segment};
+use spanlog_engine::log::end_incomplete_segment;
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold, clean_step};
 use spanlog_engine::maintenance::loss::announce_losses;
 use spanlog_engine::maintenance::mover::{Mover, move_step};
@@ -453,8 +453,7 @@ impl Drop for LocalStore {
 
 /// Returns true if a delivery would end the updates of a backup that was merely opened.
 fn is_unused_backup(engine: &Engine) -> bool {
-    let is_backup = engine.lineage().get().is_some_and(|known| known.descent == Descent::Backup);
-    is_backup && !engine.waiting().has_waiters()
+    engine.lineage().is_backup() && !engine.waiting().has_waiters()
 }
 
 /// Without its file, all records would count as acknowledged. With an empty one, none does.
@@ -523,7 +522,7 @@ fn append_dead_letter(engine: &Arc<Engine>, cleaner: &Weak<Cleaner>) -> AppendDe
     Box::new(move |message, original| {
         let cleaner = cleaner.upgrade();
         engine.check_open()?;
-        if engine.lineage().is_copy() {
+        if engine.lineage().is_backup() {
             return Err(Error::new(ErrorKind::Invalid, "a backup writes no dead letters"));
         }
         let cleaner = cleaner.expect("a store is closed before it is dropped");

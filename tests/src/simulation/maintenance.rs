@@ -19,7 +19,6 @@ use super::view::View;
 use super::world::{MAX_DIRS, World, describe, dir_path};
 use super::{Fault, overlap};
 use crate::fault_disk::{Conditions, FaultDisk};
-use crate::small_store::files;
 
 pub const BACKUP_ROOT: &str = "/backup";
 
@@ -34,6 +33,8 @@ pub struct Backup {
     next: Vec<u64>,
     /// False while the last update has not succeeded.
     is_complete: bool,
+    /// True if an update may have left out records that the source could not read.
+    has_failed: bool,
 }
 
 pub fn change_directories(world: &mut World) -> Checked {
@@ -192,23 +193,28 @@ fn check_answers_without_owner(world: &World) -> Checked {
 impl Backup {
     fn new(world: &World) -> Self {
         let disk = Arc::new(MemDisk::with_limits(world.mem.limits()));
-        Self { disk, next: Vec::new(), is_complete: false }
+        Self { disk, next: Vec::new(), is_complete: false, has_failed: false }
     }
 
     fn open(&self, world: &World, read_only: bool) -> Result<Store, Error> {
         Self::open_on(self.disk.clone(), world, read_only)
     }
 
-    /// Returns the contents of the segments that are durably finished.
-    fn finished_files(&self) -> Result<Vec<(PathBuf, Vec<u8>)>, Error> {
+    /// Returns the contents of the finished segments that lack no messages.
+    fn finished_files(&self, world: &World) -> Result<Vec<(PathBuf, Vec<u8>)>, Error> {
         let mut finished = Vec::new();
-        if self.disk.stat(&segments_dir())?.is_some() {
-            for (path, _) in files(self.disk.as_ref(), &segments_dir()) {
-                finished.extend(self.disk.read(&path)?.map(|bytes| (path, bytes)));
+        if !self.is_complete {
+            return Ok(finished);
+        }
+        let store = self.open(world, true)?;
+        let losses = store.losses()?;
+        for segment in store.segments()?.into_iter().rev().skip(1) {
+            let end = segment.base + segment.len_bytes;
+            let mut lost = losses.iter().map(|loss| &loss.positions);
+            if lost.all(|lost| lost.end <= segment.base || end <= lost.start) {
+                finished.extend(self.disk.read(&segment.path)?.map(|bytes| (segment.path, bytes)));
             }
         }
-        finished.sort();
-        finished.pop();
         Ok(finished)
     }
 
@@ -278,8 +284,8 @@ pub fn back_up(world: &mut World) -> Checked {
 /// the backup fails during a first attempt.
 fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));
+    let finished = backup.finished_files(world)?;
     backup.is_complete = false;
-    let finished = backup.finished_files()?;
     if world.rng.u32(..4) == 0 {
         interrupt_update(world, &mut backup);
     }
@@ -288,15 +294,23 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
     let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
     let start = target.watermarks()?.start;
+    let last = target.segments()?.last().map_or(start, |last| last.base);
+    let is_incomplete =
+        backup.has_failed && target.losses()?.iter().any(|loss| last < loss.positions.end);
+    backup.has_failed |= !matches!(copied, Ok(Ok(())));
     Guarantee::Backup.require("close the backup", target.close())?;
     let disk = Arc::clone(&world.backup.insert(backup).disk);
     copied??;
     ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
     for (path, bytes) in finished {
-        let is_deleted = path < segments_dir().join(format!("{:020}", start.get()));
+        let is_deleted =
+            path < Path::new(BACKUP_ROOT).join(format!("commitlog/{:020}", start.get()));
         let is_right =
             if is_deleted { may_forget(world) } else { disk.read(&path)? == Some(bytes) };
         ensure!(Guarantee::Backup, is_right, "an update has changed {path:?}");
+    }
+    if is_incomplete {
+        return Err(Stop::KnownFault("backup-completes-only-finished-segments"));
     }
     Ok(())
 }
@@ -309,10 +323,6 @@ fn interrupt_update(world: &mut World, backup: &mut Backup) {
     let outcome = source.and_then(|source| copy(&source, &target));
     world.note(format!("  the power of the backup fails: {}", describe(&outcome)));
     backup.disk = Arc::new(backup.disk.crash(&mut || world.rng.bool()));
-}
-
-fn segments_dir() -> PathBuf {
-    Path::new(BACKUP_ROOT).join("commitlog")
 }
 
 /// Checks that the backup ends where the store does, and has its messages byte for byte.

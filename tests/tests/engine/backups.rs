@@ -12,9 +12,9 @@ use spanlog::{
     CursorOptions, Durability, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store,
 };
 use spanlog_tests::fault_disk::FaultDisk;
-use spanlog_tests::machine::Machine;
+use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
-    NOW_MS, ROOT, TOPIC, append, bare_options, check, open, open_at, options, survivors,
+    NOW_MS, ROOT, TOPIC, append, bare_options, check, open, open_at, options, survivors, try_append,
 };
 
 use crate::active_disk::{active_directory, check_sound};
@@ -212,6 +212,65 @@ fn an_update_over_a_gap_survives_a_power_failure_at_any_call() {
         if is_complete {
             break;
         }
+    }
+}
+
+#[test]
+fn a_corrupt_record_costs_one_message_until_it_is_healed_and_replaces_none() {
+    for victim in (10..20).chain([49]) {
+        let disk = Arc::new(MemDisk::new());
+        let store = open(&disk, bare_options()).unwrap();
+        let flip = |position: u64| {
+            let name = format!("commitlog/{:020}", position / 4096 * 4096);
+            disk.flip(&Path::new(ROOT).join(name), position % 4096 + 90, 1).unwrap();
+        };
+        let put = |number| try_append(&store, number).unwrap().position.get();
+        let mut positions: Vec<_> = (0..10).map(put).collect();
+        let target = Arc::new(MemDisk::new());
+        copy(&store, &open_backup(&target, ROOT)).unwrap();
+        positions.extend((10..50).map(put));
+        flip(positions[9]);
+        flip(positions[victim as usize]);
+        let backup = open_backup(&target, ROOT);
+        assert_eq!(copy(&store, &backup).unwrap_err().kind(), ErrorKind::Corrupt);
+        let others: Vec<_> = (0..50).filter(|&number| number != victim).collect();
+        assert_eq!(survivors(&backup).numbers, others);
+        backup.close().unwrap();
+        check_sound(&target);
+        flip(positions[victim as usize]);
+        let backup = open_backup(&target, ROOT);
+        assert_eq!(backup.losses().unwrap()[0].messages, 1);
+        append(&store, 50..70);
+        copy(&store, &backup).unwrap();
+        check(&backup, 0..70);
+    }
+}
+
+#[test]
+fn the_messages_of_an_offline_disk_follow_once_it_is_back() {
+    for (dir, copied) in DIRS.into_iter().flat_map(|dir| [(Path::new(dir), 0), (Path::new(dir), 6)])
+    {
+        let machine = Machine::default();
+        let store = machine.open(options());
+        append(&store, 0..copied);
+        let disk = Arc::new(MemDisk::new());
+        copy(&store, &open_backup(&disk, ROOT)).unwrap();
+        append(&store, copied..120);
+        let is_active = active_directory(&store) == dir;
+        store.close().unwrap();
+        let store = machine.open(options());
+        machine.set_unmounted(Some(dir));
+        let backup = open_backup(&disk, ROOT);
+        assert_eq!(copy(&store, &backup).unwrap_err().kind(), ErrorKind::Offline);
+        assert!(is_active || survivors(&backup).numbers.contains(&119));
+        backup.close().unwrap();
+        machine.set_unmounted(None);
+        machine.probe_after(&store, 60_000);
+        let backup = open_backup(&disk, ROOT);
+        copy(&store, &backup).unwrap();
+        check(&backup, 0..120);
+        assert_same_bytes(&store, &backup);
+        assert_eq!(backup.losses().unwrap(), []);
     }
 }
 

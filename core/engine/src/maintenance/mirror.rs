@@ -1,7 +1,7 @@
 //! Writes the log of a backup, which has the bytes of another one at the same positions.
 //!
 //! What the other log could not supply becomes fillers within a segment, an early padding at its
-//! end, or a lost range of whole segments. No byte is written twice.
+//! end, or a lost range of whole segments. Only the healer changes that later.
 
 use std::ops::Range;
 use std::slice;
@@ -11,12 +11,14 @@ use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::engine::Engine;
 use crate::engine::append::append_at;
 use crate::engine::background::{Checkpointer, persist_below};
+use crate::engine::damage::review_damage;
 use crate::engine::losses::{LossList, describe, lost_gaps, without};
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::checkpoint::MissingRange;
 use crate::index::consume_queue::{ConsumeQueue, MAX_EXPECTED_GAP, MAX_GAP};
 use crate::log::{Ancestry, MIN_FILLER_BYTES, Purpose, filler};
 use crate::maintenance::cleaner::trim_derived;
+use crate::maintenance::heal::{Source, heal_ranges, needs};
 
 /// The usual length of the fillers of a long range.
 const FILLER_BYTES: u64 = 256 << 10;
@@ -184,5 +186,31 @@ impl<'a> Mirror<'a> {
         list.known.ranges = Some(Arc::new(ranges));
         engine.losses.count_change();
         list.save()
+    }
+
+    /// Adds what earlier updates had to leave out, and replaces what is known to be damaged, as far
+    /// as the source has it now.
+    pub fn heal(self) -> Result<()> {
+        review_damage(self.engine);
+        let deleted = Position::ZERO..self.source.log.start();
+        let ranges = without(&without(&needs(self.engine), &[deleted]), &needs(self.source));
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        heal_ranges(self.engine, &ranges, &[&self], None).map(drop)
+    }
+}
+
+/// All that the backup has passed is durable in its source, even if a reader cannot tell yet.
+impl Source for Mirror<'_> {
+    fn name(&self) -> String {
+        self.source.root.display().to_string()
+    }
+
+    fn read(&self, positions: Range<Position>) -> Result<Vec<u8>> {
+        if positions.end <= self.source.log.flushed() {
+            return Source::read(self.source, positions);
+        }
+        self.source.log.raw().read(positions)
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,8 @@ pub struct Lineage {
     path: PathBuf,
     /// Held while the file is written.
     saved: Mutex<Option<Ancestry>>,
-    is_copy: AtomicBool,
+    /// Its [`Descent`], for callers that must not wait.
+    descent: AtomicU8,
 }
 
 impl Lineage {
@@ -70,7 +71,7 @@ impl Lineage {
             directories: Arc::clone(directories),
             path: private_dir(root).join(SOURCE),
             saved: Mutex::default(),
-            is_copy: AtomicBool::new(false),
+            descent: AtomicU8::new(Descent::Independent as u8),
         }
     }
 
@@ -96,11 +97,17 @@ impl Lineage {
         self.saved.lock().clone()
     }
 
-    /// Returns true if the store has no change of its own. No background work may append then.
+    /// Returns true if the store has no change of its own.
     #[inline]
     #[must_use]
     pub fn is_copy(&self) -> bool {
-        self.is_copy.load(Ordering::Acquire)
+        self.descent.load(Ordering::Acquire) != Descent::Independent as u8
+    }
+
+    /// Returns true if the store is a copy that need not be ready for appends of its own.
+    #[must_use]
+    pub fn is_backup(&self) -> bool {
+        self.descent.load(Ordering::Acquire) == Descent::Backup as u8
     }
 
     /// Replaces the file, durably.
@@ -131,7 +138,7 @@ impl Lineage {
     }
 
     fn publish(&self, saved: &mut Option<Ancestry>, ancestry: Ancestry) {
-        self.is_copy.store(ancestry.descent != Descent::Independent, Ordering::Release);
+        self.descent.store(ancestry.descent as u8, Ordering::Release);
         *saved = Some(ancestry);
     }
 }

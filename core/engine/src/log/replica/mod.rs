@@ -17,7 +17,7 @@ use crate::log::{Log, LogState};
 
 /// Returns true if other nodes have the same log, or have had it.
 pub(crate) fn is_replicated(log: &Log) -> bool {
-    log.acks.are_required() || is_following(log)
+    log.acks.are_required() || log.status.is(LogState::Following) || log.lineage.is_backup()
 }
 
 /// Returns true if another log decides where the segments end: that of a leader, or of the source

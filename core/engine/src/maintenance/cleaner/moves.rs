@@ -19,7 +19,7 @@ impl Cleaner {
 
     fn try_vacate(&self, request: VacateRequest) -> Result<bool> {
         let Engine { log, directories, options, .. } = &*self.engine;
-        if request.end <= log.start() || log.lineage.is_copy() {
+        if request.end <= log.start() || log.lineage.is_backup() {
             return Ok(false);
         }
         let mut all = Vec::new();

@@ -10,7 +10,7 @@ use crate::base::offsets::Position;
 use crate::directory::SegmentReserve;
 use crate::error::Result;
 use crate::files::segment::{MAPPED_BYTES, Segment};
-use crate::log::{LogState, is_following};
+use crate::log::LogState;
 use crate::maintenance::cleaner::Cleaner;
 use crate::maintenance::cleaner::gain::Oldest;
 use crate::maintenance::cleaner::state::{ReserveState, Schedule};
@@ -59,7 +59,10 @@ impl Cleaner {
         let round_end = schedule.round_end.replace(log.appended());
         let snapshot = log.snapshot();
         let [first, .., last] = snapshot.segments() else { return self.release_reserve(schedule) };
-        if is_following(log) || schedule.reserve == ReserveState::HandedOver {
+        if log.status.is(LogState::Following)
+            || log.lineage.is_backup()
+            || schedule.reserve == ReserveState::HandedOver
+        {
             return self.release_reserve(schedule);
         }
         let mut oldest = last.base();

@@ -293,7 +293,8 @@ impl Healer<'_> {
         if self.failure.is_some() || losses.iter().any(|loss| loss.messages > 0) {
             return Ok(());
         }
-        for gap in lost_gaps(engine) {
+        let expired = engine.directories.registry().expired_positions();
+        for gap in without(&lost_gaps(engine), &expired) {
             let loss = losses.iter().find(|loss| loss.positions.contains(&gap.start));
             let time_ms = loss.and_then(|loss| loss.from_ms.or(loss.to_ms));
             let time_ms = time_ms.unwrap_or_else(|| engine.clock.now_ms());

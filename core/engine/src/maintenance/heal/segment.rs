@@ -27,7 +27,8 @@ use crate::files::segment::Segment;
 use crate::files::segment::name::is_moving;
 use crate::index::missing::Restoration;
 use crate::log::{
-    DamageCause, DamagedRange, LogState, OldFiles, Purpose, overwrite, replace_prefix, switch_to,
+    DamageCause, DamagedRange, OldFiles, Purpose, is_following, overwrite, replace_prefix,
+    switch_to,
 };
 use crate::maintenance::cleaner::Cleaner;
 
@@ -164,7 +165,7 @@ impl<'a> SegmentHealer<'a> {
     /// Gives the segment a new file, after ending it if that is necessary and possible.
     fn relocate(&mut self) -> Result<bool> {
         let log = &self.engine.log;
-        if !log.status.is(LogState::Following) && log.flushed() < self.whole.end {
+        if !is_following(log) && log.flushed() < self.whole.end {
             if log.appended() < self.whole.end {
                 log.end_segment(Purpose::Padding)?;
             }

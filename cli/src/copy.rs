@@ -114,7 +114,8 @@ fn copy(mut copy: StoreCopy<'_>, interrupt: &Interrupt, output: &Output) -> Outc
         bar.set_length(progress.total);
         bar.set_position(progress.done);
         if interrupt.is_set() {
-            let text = "stopped: the copy is incomplete, run the command again to continue";
+            let text = "stopped: the copy is incomplete, run the command again to continue; with \
+                        another segment size, destroy the copy first";
             return Err(Failure::interrupted(text));
         }
     }

@@ -22,6 +22,7 @@ use crate::backup::parts::{Part, Run, read_part};
 use crate::backup::update::Update;
 use crate::handle::Store;
 use crate::host::BackupReport;
+use crate::journal::lacks_changes;
 use crate::store::LocalStore;
 use crate::verify::Progress;
 
@@ -88,6 +89,13 @@ impl<'a> StoreCopy<'a> {
         let copied = target.engine.log().appended();
         let moment = Moment::of(source, copied)?;
         let ancestry = ancestry_of(source, moment.end)?;
+        if ancestry.time_ms.is_none() && source.options.on_damage != OnDamage::Skip {
+            let error =
+                Error::new(ErrorKind::Invalid, "the source is a copy that was never completed");
+            return Err(error
+                .with_advice("on_damage=skip copies what it has")
+                .at(source.engine.root()));
+        }
         let is_new = is_empty(target)?;
         if !is_new {
             check_continues(source, &ancestry, target)?;
@@ -258,6 +266,11 @@ impl<'a> StoreCopy<'a> {
         target.parking.end_before(&moment.parked_starts)?;
         let skips = self.source.options.on_damage == OnDamage::Skip;
         match &moment.journal {
+            Ok(journal) if lacks_changes(journal.values()) && !is_first && !skips => {
+                let text = "the source has lost changes of its cursors or state, so the backup keeps \
+                            its own";
+                return Err(Error::new(ErrorKind::Corrupt, text).at(self.source.engine.root()));
+            }
             Ok(journal) => target.journal.import(journal.clone(), deletions)?,
             Err(error) if skips && error.kind() == ErrorKind::Corrupt => {
                 log::warn!("the copy has only the cursors and the state of its log: {error}");
@@ -289,7 +302,12 @@ fn begin_update<'a>(
     let known = unchanged_copy(target).map(|known| (known.time_ms, known.omitted));
     let (time_ms, omitted) = known.unwrap_or_default();
     let begun = Ancestry { descent: Descent::Backup, time_ms, omitted, ..*next };
-    Ok(Update { source, target, mirror: Mirror::begin(&target.engine, &source.engine, begun)? })
+    let mirror = Mirror::begin(&target.engine, &source.engine, begun)?;
+    // The source has fillers for these messages, which are copied like records.
+    for loss in source.losses()?.iter().filter(|loss| loss.bytes == 0) {
+        mirror.omit(&loss.positions)?;
+    }
+    Ok(Update { source, target, mirror })
 }
 
 fn begin_conversion(source: &LocalStore, target: &LocalStore) -> Result<()> {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::registry_path;
 use spanlog_engine::disk::{Disk, OsDisk};
 use spanlog_engine::engine::background::Next;
@@ -84,8 +85,15 @@ impl StoreCopy<'_> {
         if self.target.local()?.engine.lineage().is_backup() {
             while self.target.run(Task::Clean)? == Next::Again {}
         }
+        let start = self.source.engine.log().start();
+        let lacking = lost_after(self.target.local()?, start)?;
+        let is_complete = lacking == 0 || lacking <= lost_after(self.source, start)?;
+        if !is_complete {
+            log::warn!("the copy is incomplete: it lacks {lacking} messages");
+        }
         self.target.close()?;
-        if self.update.is_some()
+        if is_complete
+            && self.update.is_some()
             && self.ancestry.descent == Descent::Backup
             && let Some(time_ms) = self.ancestry.time_ms
             && let Err(error) = self.source.save_backup_time(time_ms)
@@ -94,6 +102,13 @@ impl StoreCopy<'_> {
         }
         Ok(self.report)
     }
+}
+
+/// Returns the number of messages after `start` that a store lists as lost.
+fn lost_after(store: &LocalStore, start: Position) -> Result<u64> {
+    let mut losses = store.losses()?;
+    losses.retain(|loss| !loss.is_offline && start < loss.positions.end);
+    Ok(losses.iter().map(|loss| loss.messages).sum())
 }
 
 fn open_target(

@@ -5,7 +5,7 @@
 
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::engine::deletions::records_end;
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::maintenance::mirror::Mirror;
 use spanlog_engine::record::is_system_topic;
@@ -78,20 +78,27 @@ impl Update<'_> {
     }
 
     /// Has a queue continue at a lower offset. No log can have two messages with one offset, so
-    /// this deletes the segments up to its last record, as the source has done.
+    /// this fails until an operator has deleted the segments up to its last record.
     fn forget(self, queue: &ConsumeQueue, offset: QueueOffset) -> Result<()> {
         let target = self.target;
         let end = records_end(&target.engine, queue)?;
-        // The changes in those segments have to survive an interruption.
+        // Cursors that have passed those segments must not keep them.
         target.journal.apply_records()?;
         target.flush()?;
         if target.engine.log().start() < end {
-            log::warn!(
-                "deleting the backup's segments before position {end}, as its source has: the \
-                 deleted topic {} begins at offset 0 again",
+            let root = target.engine.root();
+            let text = format!(
+                "topic {} has begun at offset 0 again, and the backup has records from before its \
+                 deletion",
                 queue.topic()
             );
-            target.cleaner.between_deletions(|| self.mirror.discard_before(end))?;
+            let advice = format!(
+                "copy to a new directory, or delete them and all earlier ones with `spanlog clean \
+                 --root {} --before={end} --apply`",
+                root.display()
+            );
+            let error = Error::new(ErrorKind::Invalid, text).with_advice(&advice);
+            return Err(error.at(root).with_limit(end.get()));
         }
         self.mirror.forget_losses(queue)?;
         let offsets = NextOffsets::from([((queue.topic().to_owned(), queue.id()), offset)]);

@@ -60,6 +60,7 @@ pub(crate) use policy::POLICY;
 pub(crate) use reading::{
     find_damage, is_intact, read_bytes, read_file, read_remaining_bytes, salvage,
 };
+pub(crate) use records::lacks_changes;
 pub(crate) use sizing::Claim;
 pub(crate) use snapshots::Snapshots;
 pub(crate) use state::{journal_path, needed_capacity};

@@ -18,6 +18,7 @@ use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 
 use crate::journal::content::Content;
 use crate::journal::format::{Change, decode_changes, put_change};
+use crate::journal::values::Values;
 
 /// The key of an entry that marks a map which lacks changes. The next copy of a whole map removes
 /// it.
@@ -28,6 +29,11 @@ pub(super) const DAMAGED: &str = "$damaged";
 
 /// The key of a queue offset from which the records give the whole map. It is 0 if absent.
 pub(super) const SNAPSHOT: &str = "$snapshot";
+
+/// Returns true if the map has one of the marks for missing changes.
+pub fn lacks_changes(values: &Values) -> bool {
+    values.get(INCOMPLETE).is_some() || values.get(DAMAGED).is_some()
+}
 
 const FIRST: u8 = 1;
 const LAST: u8 = 2;

@@ -227,7 +227,7 @@ impl Replica {
         let node = &self.node;
         let changing = node.changing.lock();
         // Checked under the lock, which closing the store takes.
-        node.engine.check_writable()?;
+        node.engine.begin_change()?;
         if options.group.is_some() && node.options().group == options.group {
             return Ok(());
         }

@@ -298,15 +298,24 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let is_incomplete =
         backup.has_failed && target.losses()?.iter().any(|loss| last < loss.positions.end);
     backup.has_failed |= !matches!(copied, Ok(Ok(())));
+    if let Ok(Err(error)) = &copied
+        && error.kind() == ErrorKind::Invalid
+        && let Some(end) = error.limit().map(Position::new)
+        && start < end
+        && may_forget(world)
+    {
+        world.excuse("reused-name-stops-a-backup");
+        let is_trimmed = target.trim(end)? >= end;
+        target.close()?;
+        world.backup = is_trimmed.then_some(backup);
+        return update_backup(world, None);
+    }
     Guarantee::Backup.require("close the backup", target.close())?;
     let disk = Arc::clone(&world.backup.insert(backup).disk);
     copied??;
     ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
     for (path, bytes) in finished {
-        let is_deleted =
-            path < Path::new(BACKUP_ROOT).join(format!("commitlog/{:020}", start.get()));
-        let is_right =
-            if is_deleted { may_forget(world) } else { disk.read(&path)? == Some(bytes) };
+        let is_right = disk.read(&path)? == Some(bytes);
         ensure!(Guarantee::Backup, is_right, "an update has changed {path:?}");
     }
     if is_incomplete {

@@ -10,6 +10,7 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{ROOT, bare_options, files, fixed_clock, open};
 
 const LIMITS: Limits =
@@ -972,7 +973,7 @@ fn a_trimmed_backup_takes_a_name_again_although_it_has_a_cursor() {
 }
 
 #[test]
-fn a_backup_takes_a_name_again() {
+fn a_backup_takes_a_name_again_once_its_old_records_are_gone() {
     let store = with_deleted_topic(&new_disk());
     let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
     copy(&store, &backup).unwrap();
@@ -980,6 +981,10 @@ fn a_backup_takes_a_name_again() {
     fill_segment(&store);
     copy(&store, &backup).unwrap();
     assert_eq!(put(&store, "reply"), 0);
+    let outcome = copy(&store, &backup);
+    known_fault("reused-name-stops-a-backup", outcome.is_ok());
+    assert_eq!(backup.watermarks().unwrap().start.get(), 0);
+    backup.trim(spanlog::Position::new(outcome.unwrap_err().limit().unwrap())).unwrap();
     copy(&store, &backup).unwrap();
     assert_eq!(count_from(&backup, "reply", 0), 1);
 }

@@ -10,14 +10,13 @@ use std::sync::Arc;
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::engine::Engine;
 use crate::engine::append::append_at;
-use crate::engine::background::{Checkpointer, persist_below};
+use crate::engine::background::Checkpointer;
 use crate::engine::damage::review_damage;
 use crate::engine::losses::{LossList, describe, lost_gaps, without};
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::checkpoint::MissingRange;
 use crate::index::consume_queue::{ConsumeQueue, MAX_EXPECTED_GAP, MAX_GAP};
 use crate::log::{Ancestry, MIN_FILLER_BYTES, Purpose, filler};
-use crate::maintenance::cleaner::trim_derived;
 use crate::maintenance::heal::{Source, heal_ranges, needs};
 
 /// The usual length of the fillers of a long range.
@@ -131,17 +130,6 @@ impl<'a> Mirror<'a> {
         self.engine.log.flush_to(self.engine.log.appended())?;
         let ends = NextOffsets::from([((queue.topic().to_owned(), queue.id()), offset)]);
         Checkpointer::new(self.engine).reserve_offsets(&ends)
-    }
-
-    /// Deletes the segments before `end`, whatever holds them. Requires: the other log has done so,
-    /// and no other thread cleans.
-    pub fn discard_before(self, end: Position) -> Result<()> {
-        let log = &self.engine.log;
-        let start = log.snapshot().file_from(end).map_or(end, |(first, _)| first.base());
-        persist_below(self.engine, start)?;
-        log.remove_before(start);
-        log.remove_expired_files()?;
-        trim_derived(self.engine)
     }
 
     /// Removes a queue from the list of losses, which would otherwise reserve its old offsets.

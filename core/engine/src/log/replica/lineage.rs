@@ -80,7 +80,10 @@ impl Lineage {
         let mut saved = self.saved.lock();
         let Some(bytes) = self.directories.root_disk().read(&self.path)? else { return Ok(()) };
         let mut ancestry = match Ancestry::decode(&bytes) {
-            Err(error) if error.kind() == ErrorKind::Corrupt => return Ok(()),
+            Err(error) if error.kind() == ErrorKind::Corrupt => {
+                log::warn!("the store no longer counts as a backup: {}", error.at(&self.path));
+                return Ok(());
+            }
             decoded => decoded.map_err(|error| error.at(&self.path))?,
         };
         if ancestry.end < end {

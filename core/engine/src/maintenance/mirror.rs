@@ -181,7 +181,10 @@ impl<'a> Mirror<'a> {
     pub fn heal(self) -> Result<()> {
         review_damage(self.engine);
         let deleted = Position::ZERO..self.source.log.start();
-        let ranges = without(&without(&needs(self.engine), &[deleted]), &needs(self.source));
+        // Its list of damage may be outdated, so those records are tried.
+        let damaged = self.source.log.damage.ranges().into_iter().map(|range| range.positions);
+        let absent = without(&needs(self.source), &Vec::from_iter(damaged));
+        let ranges = without(&without(&needs(self.engine), &[deleted]), &absent);
         if ranges.is_empty() {
             return Ok(());
         }

@@ -2,7 +2,7 @@
 //! correct behavior, and moves to the tests of its subject when its fault is fixed.
 
 mod damage;
-pub mod disks;
+mod disks;
 mod size;
 
 use std::path::Path;
@@ -15,6 +15,8 @@ use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{NOW_MS, TOPIC, bare_options, open};
 
 use crate::active_disk::active_directory;
+
+pub use disks::next_offset_in_a_new_root;
 
 pub fn open_backup(disk: &Arc<MemDisk>, root: &str) -> Store {
     let options = bare_options().deliver(false);

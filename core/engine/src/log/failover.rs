@@ -408,7 +408,8 @@ impl Failover<'_> {
             && !is_out_of_resources(error)
             && matches!(reason, MoveReason::Failed(_))
             // A member of a group fetches them again.
-            && (!is_replicated(self.log) || self.log.damage.peers.get().is_some_and(|peers| peers.are_group))
+            && (!is_replicated(self.log)
+                || self.log.damage.peers.get().is_some_and(|peers| peers.are_group))
             && self.prefix.is_none()
             && self.log.flushed() < self.segment.end()
     }

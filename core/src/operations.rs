@@ -697,7 +697,7 @@ table::operations! {
     fn moves() -> MoveReport;
 
     /// Reads the whole log from its disks now, all in parallel and at full speed, and waits for
-    /// that. Damaged records are then listed by [`Store::disks`], and corrupt index entries are
+    /// that. Damaged records are then listed with their disks, and corrupt index entries are
     /// repaired. Appends and reads continue meanwhile.
     ///
     /// Damage is no error: the report shows it, and what could not be checked. The store makes

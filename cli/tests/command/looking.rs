@@ -60,7 +60,7 @@ const OTHERS: &str = "init, append, serve, replication promote, import, copy, ro
     bench, dump, generate completions, generate man, parked deliver, parked commit, \
     cursors config, cursors copy, cursors import, cursors redrive, queue init, queue push, \
     queue pop, queue bench, queue import, disks add, disks remove, disks role, disks drain, \
-    disks replace, disks restore, state set, queue remove-reader, topics config";
+    disks replace, disks restore, state set, queue remove-reader, topics config, scrub";
 
 /// Returns the commands that the help of `parent` lists, down to the last level.
 fn commands(parent: &str) -> Vec<String> {

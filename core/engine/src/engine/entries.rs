@@ -57,9 +57,21 @@ pub(crate) fn correct_entry(engine: &Engine, view: &MessageView<'_>) -> Result<O
         Slot::Entry(entry) if entry.is_filler() => {
             is_visible && (view.has_record_checksum() || points_to(entry, view))
         }
-        Slot::Entry(entry) if entry.position == view.position() => !entry.describes(view),
+        Slot::Entry(entry) if entry.position == view.position() => {
+            // Without either, the tag in the record may be the wrong one.
+            let is_tag_known = view.has_record_checksum() || engine.keys.covers(view.position());
+            entry.size != view.size() || is_tag_known && !entry.describes(view)
+        }
         // An offset may have been used twice.
-        Slot::Entry(entry) => !has_record(engine, &name_of(view), entry)?,
+        Slot::Entry(entry) => {
+            let is_earlier = match slot(&queue, view.queue_offset().get() + 1)? {
+                Slot::Entry(next) if !next.is_filler() => {
+                    (entry.end()..view.position()).contains(&next.position)
+                }
+                _ => false,
+            };
+            !is_earlier && !has_record(engine, &name_of(view), entry)?
+        }
     };
     Ok(is_corrupt.then(|| IndexEntry::of(view, &engine.options.delay_levels)))
 }

@@ -45,7 +45,7 @@ pub(crate) struct EntryName {
 }
 
 /// What is known about an entry at which a read has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum EntryState {
     Suspected,
     /// The scrub searches its record at this steady time.

@@ -217,6 +217,7 @@ impl<'a> Checkpointer<'a> {
             engine.disk.sync_dir(&dir)?;
         }
         engine.keys.rebuild_from(engine.log.start(), shape);
+        engine.log.damage.with_scrub(|scrub| scrub.key_damage = None);
         Ok(())
     }
 

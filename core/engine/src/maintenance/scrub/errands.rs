@@ -37,7 +37,8 @@ impl Search {
         let began_ms = engine.clock.steady_ms();
         let is_due = |state| matches!(state, EntryState::Damaged { due_ms } if due_ms <= began_ms);
         let name = engine.log.damage.with_scrub(|scrub| {
-            scrub.entries.iter().find(|(_, state)| is_due(**state)).map(|(name, _)| name.clone())
+            let due = scrub.entries.iter().filter(|(_, state)| is_due(**state));
+            due.min_by_key(|(_, state)| **state).map(|(name, _)| name.clone())
         })?;
         let remaining = range_around(engine, &name).unwrap_or_default();
         Some(Self { name, remaining, began_ms })
@@ -53,8 +54,15 @@ impl Search {
         let Some((_, part)) = first_part(&engine.log.reader(), &self.remaining) else {
             let now_ms = engine.clock.steady_ms();
             let due_ms = now_ms + MAX_PAUSE_MS.max(REST_FACTOR * (now_ms - self.began_ms));
-            let state = EntryState::Damaged { due_ms };
-            damage.with_scrub(|scrub| scrub.entries.insert(self.name, state));
+            damage.with_scrub(|scrub| {
+                // All wait, or many such entries would keep the disks busy. Another comes first.
+                for state in scrub.entries.values_mut() {
+                    if let EntryState::Damaged { due_ms: other_ms } = state {
+                        *other_ms = (*other_ms).max(due_ms - 1);
+                    }
+                }
+                scrub.entries.insert(self.name, EntryState::Damaged { due_ms });
+            });
             return None;
         };
         self.remaining.start = part.end;
@@ -66,11 +74,13 @@ impl Search {
     }
 }
 
-/// Has the key index rebuilt if it is damaged, unless a bad sector of the log would stop that.
+/// Has the key index rebuilt if it is damaged, unless a part of the log is known to be unreadable.
 pub(super) fn repair_keys(engine: &Engine) {
     let damage = &engine.log.damage;
     let Some(reason) = damage.with_scrub(|scrub| scrub.key_damage.clone()) else { return };
-    if damage.ranges().iter().any(|range| range.cause == DamageCause::Unreadable) {
+    if damage.ranges().iter().any(|range| range.cause == DamageCause::Unreadable)
+        || engine.log.has_offline_segment()
+    {
         return;
     }
     if let Err(error) = Checkpointer::new(engine).rebuild_keys() {
@@ -78,8 +88,5 @@ pub(super) fn repair_keys(engine: &Engine) {
     }
     log::warn!("rebuilding the key index: {reason}");
     engine.notifiers.index.notify_always();
-    damage.with_scrub(|scrub| {
-        scrub.key_damage = None;
-        scrub.index_repairs += 1;
-    });
+    damage.with_scrub(|scrub| scrub.index_repairs += 1);
 }

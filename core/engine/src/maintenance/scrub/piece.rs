@@ -62,7 +62,10 @@ impl Piece {
         for (name, entry) in &self.corrections {
             if let Err(error) = repair_entry(engine, name, *entry) {
                 engine.log.damage.suspect_entry(name.clone());
-                return Err(error);
+                // The next opening repeats the piece. Other errors must not stop the pass.
+                engine.check_open()?;
+                log::warn!("cannot repair an index entry: {error}");
+                break;
             }
             engine.log.damage.with_scrub(|scrub| scrub.entries.remove(name));
         }

@@ -1078,7 +1078,7 @@ export class Store {
   moves(): MoveReport;
   /**
    * Reads the whole log from its disks now, all in parallel and at full speed, and waits for that.
-   * Damaged records are then listed by {@link Store.disks}, and corrupt index entries are repaired.
+   * Damaged records are then listed with their disks, and corrupt index entries are repaired.
    * Appends and reads continue meanwhile.
    *
    * Damage is no error: the report shows it, and what could not be checked. The store makes such a

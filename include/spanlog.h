@@ -2371,8 +2371,8 @@ SPANLOG_API spanlog_status spanlog_store_moves(
 
 /**
  * Reads the whole log from its disks now, all in parallel and at full speed, and waits for that.
- * Damaged records are then listed by spanlog_store_disks(), and corrupt index entries are
- * repaired. Appends and reads continue meanwhile.
+ * Damaged records are then listed with their disks, and corrupt index entries are repaired.
+ * Appends and reads continue meanwhile.
  *
  * Damage is no error: the report shows it, and what could not be checked. The store makes such a
  * pass by itself, slowly, once in each `scrub_interval`.

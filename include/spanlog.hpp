@@ -1293,8 +1293,9 @@ public:
         });
     }
     /// Reads the whole log from its disks now, all in parallel and at full speed, and waits for
-    /// that. Damaged records are then listed by disks(), and corrupt index entries are repaired.
-    /// Appends and reads continue meanwhile. The result is JSON text. See spanlog_store_scrub().
+    /// that. Damaged records are then listed with their disks, and corrupt index entries are
+    /// repaired. Appends and reads continue meanwhile. The result is JSON text. See
+    /// spanlog_store_scrub().
     std::string scrub() {
         return detail::report([&](auto report, auto error) {
             return spanlog_store_scrub(store_.get(), report, error);

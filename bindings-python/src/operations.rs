@@ -645,8 +645,8 @@ impl Store {
     }
 
     /// Reads the whole log from its disks now, all in parallel and at full speed, and waits for
-    /// that. Damaged records are then listed by disks, and corrupt index entries are repaired.
-    /// Appends and reads continue meanwhile.
+    /// that. Damaged records are then listed with their disks, and corrupt index entries are
+    /// repaired. Appends and reads continue meanwhile.
     ///
     /// Damage is no error: the report shows it, and what could not be checked. The store makes such
     /// a pass by itself, slowly, once in each `scrub_interval`.

@@ -25,7 +25,8 @@ function toSeek(call, to) {
 
 /** Creates the error for messages that retention deleted before they were acknowledged. */
 function missedError({ queue, offsets }) {
-  const message = `gone: unacknowledged messages of queue ${queue} were deleted or lost`;
+  const message = `gone: unacknowledged messages of queue ${queue} were deleted or lost, `
+    + 'or are unreadable for now';
   return new SpanlogError({ kind: 'gone', message, limit: offsets.end, range: offsets });
 }
 

@@ -294,3 +294,25 @@ def test_full_store_refuses_messages_until_some_are_consumed(tmp_path):
                 return publish(connection, "x" * 100_000, "q") is None
 
         wait_until(is_accepted)
+
+
+def test_a_missing_disk_does_not_end_a_consumer(tmp_path):
+    directories = [tmp_path / "a", tmp_path / "b"]
+    root = tmp_path / "store"
+    spanlog.Store(root, directories=directories, segment_size="64KiB", capacity="256MiB").close()
+    url = f"spanlog://{root}"
+    program = f"""
+import kombu, spanlog.celery
+with kombu.Connection({url!r}) as connection:
+    kombu.Queue("jobs")(connection.default_channel).declare()
+    for number in range(200):
+        connection.Producer().publish([number, "x" * 1000], routing_key="jobs")
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
+    with spanlog.Store(root) as store:
+        missing = os.path.dirname(store.segments()[-2].path)
+    os.rename(missing, tmp_path / "away")
+    with kombu.Connection(url) as connection:
+        numbers = [number for number, _ in take_all(declared(connection, "jobs"))]
+    assert numbers[-1] == 199
+    assert len(numbers) < 200

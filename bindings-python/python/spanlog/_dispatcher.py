@@ -274,7 +274,7 @@ class Dispatcher:
             for failure in delivery.failures:
                 self._warn(f"cannot read queue {failure.queue}: {failure.error}")
             for missed in delivery.missed:
-                self._warn(f"jobs were deleted or lost: {missed}")
+                self._warn(f"jobs were deleted or lost, or are unreadable for now: {missed}")
             for job in delivery.messages:
                 self._launch(job)
             if not delivery.messages and not delivery.missed:

@@ -103,7 +103,8 @@ impl<'a> IntoIterator for &'a Delivery {
 }
 
 /// Messages that retention deleted, or that were lost with their disk, before the cursor
-/// acknowledged them. The cursor continues after them.
+/// acknowledged them. The cursor continues after them. One without an order also reports damaged
+/// and offline messages, and delivers them once they can be read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MissedRange {
@@ -118,7 +119,10 @@ impl MissedRange {
     #[must_use]
     pub fn to_error(&self) -> Error {
         let offsets = self.offsets.start.get()..self.offsets.end.get();
-        let text = format!("unacknowledged messages of queue {} were deleted or lost", self.queue);
+        let text = format!(
+            "unacknowledged messages of queue {} were deleted or lost, or are unreadable for now",
+            self.queue
+        );
         Error::new(ErrorKind::Gone, text).with_limit(offsets.end).with_range(offsets)
     }
 }

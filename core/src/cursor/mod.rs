@@ -21,6 +21,7 @@
 //! Cleaning takes `Entry::tally`, so nothing is appended while that is held. `Cursors::last_move`
 //! is held without any other lock of a cursor, and precedes those of the journal and the engine.
 
+mod awaited;
 mod configure;
 mod counters;
 mod cursors;

@@ -15,6 +15,7 @@ use spanlog_engine::read::{
     Batch, ReadLimits, copy_overhead, end_of_lost, end_of_unreadable, read_queue,
 };
 
+use crate::cursor::awaited::first_awaited;
 use crate::cursor::jobs::{JobCounts, JobReport, JobState};
 use crate::cursor::letters::{
     ATTEMPTS, Letters, REASON, is_fault_of_job, is_for_another, read_letters, source_queue,
@@ -210,7 +211,12 @@ impl CursorView<'_> {
             Excerpt::of(progress, progress.moved.originals_from(bounds), now_ms)
         });
         let mut lag = Lag::default();
+        let mut floor = excerpt.floor;
         if let Some(queue) = queue {
+            // A broker that takes the cursor over begins here.
+            if let Some(awaited) = first_awaited(self.engine, queue, &excerpt.lost) {
+                floor = floor.min(awaited);
+            }
             let restored = sum_of_restored(self.engine, queue, &excerpt.lost)?;
             let copied = sum_of_only_copied(self.engine, queue, &excerpt.ahead)?;
             let waiting = tally.undelivered(queue, excerpt.next)?.plus(restored).plus(copied);
@@ -236,7 +242,7 @@ impl CursorView<'_> {
         }
         let lag = lag.add(self.add_moved(report, id, &excerpt)?);
         report.lag = report.lag.add(lag);
-        let acknowledged = QueueOffset::new(excerpt.floor);
+        let acknowledged = QueueOffset::new(floor);
         let next = QueueOffset::new(excerpt.next);
         report.queues.push(CursorQueue { queue: id, acknowledged, next, bounds, lag });
         Ok(())

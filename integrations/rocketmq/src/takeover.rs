@@ -141,7 +141,17 @@ fn redeliver(
     let cursor = store.cursor(topic, name, options)?;
     cursor.seek(Seek::Offset { queue, offset })?;
     let one = ReadLimits::new().max_messages(1);
-    while let Some(stored) = cursor.poll(one, Duration::ZERO)?.iter().next() {
+    loop {
+        let delivery = cursor.poll(one, Duration::ZERO)?;
+        for missed in delivery.missed() {
+            // This fails if the messages may return. They would then be delivered again.
+            store.read(topic, queue, missed.offsets.start, one)?;
+        }
+        let stored = match delivery.iter().next() {
+            Some(stored) => stored,
+            None if delivery.missed().is_empty() => break,
+            None => continue,
+        };
         let offset = stored.queue_offset();
         if offset < end && !wanted.contains(&(queue, offset)) {
             cursor.ack(stored.lease())?;

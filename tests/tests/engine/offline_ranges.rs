@@ -136,6 +136,8 @@ fn a_cursor_without_an_order_passes_offline_jobs_and_gets_them_later() {
         assert_eq!(listed.len() as u64, all - offline);
         assert_eq!(finish_jobs(&cursor), ((all - offline) as u32, 1));
         assert_eq!(store.job_counts(TOPIC, "workers").unwrap().ready, offline);
+        let first = store.losses().unwrap()[0].queues[0].offsets.start;
+        assert_eq!(store.cursors().unwrap()[0].queues[0].acknowledged, first);
 
         let ordered = store.cursor(TOPIC, "ledger", CursorOptions::new().ordered(true)).unwrap();
         while let Ok(delivery) = ordered.poll(ReadLimits::new(), Duration::ZERO) {

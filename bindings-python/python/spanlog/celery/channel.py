@@ -318,7 +318,7 @@ class Channel(StdChannel):
         for _ in range(_IN_FLIGHT):
             if consumer_tag not in self._consumers:
                 return
-            if (job := consumer.source.cursor.get(timeout=0)) is None:
+            if (job := consumer.source.take()) is None:
                 return
             consumer.deliver(job)
 
@@ -337,7 +337,7 @@ class Channel(StdChannel):
 
     def basic_get(self, queue: str, no_ack: bool = False) -> Message | None:
         source = self._open.open(self._queue(queue))
-        job = source.cursor.get(timeout=0)
+        job = source.take()
         return None if job is None else self._receive(source, job, no_ack, None)
 
     def _receive(

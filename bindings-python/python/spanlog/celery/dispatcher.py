@@ -12,7 +12,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from .._spanlog import Cursor, Message
+from ..errors import GoneError
 from .catalog import Queue
+from .stores import logger
 
 
 class Source:
@@ -22,6 +24,14 @@ class Source:
         self.queue = queue
         self.cursor = cursor
         self.watch = cursor.watch()
+
+    def take(self) -> Message | None:
+        """Returns the next job, if there is one. Those that are missing must not end the worker."""
+        while True:
+            try:
+                return self.cursor.get(timeout=0)
+            except GoneError as error:
+                logger.warning("queue %s: %s", self.queue.name, error)
 
 
 @dataclass(eq=False)
@@ -72,7 +82,7 @@ class Dispatcher:
             source = consumer.source
             if source in self._idle or not consumer.has_room():
                 continue
-            if (job := source.cursor.get(timeout=0)) is not None:
+            if (job := source.take()) is not None:
                 consumer.is_started = True
                 return consumer, job
             due = source.cursor.next_due_time

@@ -28,8 +28,8 @@ moves the segments that can still be read, and only then removes OLD. Consumers 
 keep their order. Segments go to all disks that have room; see `spanlog disks rebalance`.
 
 If messages would be lost, the command stops before the removal and exits with 7. Repeat it with
-another backup, or with --accept-loss. That is also needed if the disk had the end of the log when
-the program crashed. The other exit codes are those of `spanlog disks restore`.
+another backup, or with --accept-loss. That is also needed if the store cannot tell where its log
+ends, as after a crash. The other exit codes are those of `spanlog disks restore`.
 
 A program that has opened the store with `shared` continues to append and read. The command can be
 stopped and repeated. Once OLD is removed, `disks add` and `disks restore` do what is left.
@@ -69,7 +69,12 @@ pub fn run(args: &ReplaceArgs, target: Target, output: &mut Output) -> Outcome<(
     let mut restored = Restoration::default();
     match restore_more(args, &store, &mut restored, output) {
         // The end of the log is on the old disk, so nothing can be restored before the removal.
-        Err(failure) if failure.cause == Cause::Store(ErrorKind::Offline) && args.accept_loss => {}
+        Err(failure) if failure.cause == Cause::Store(ErrorKind::Offline) => {
+            if !args.accept_loss {
+                log::warn!("with --accept-loss, the directory is removed first, and restored then");
+                return Err(failure);
+            }
+        }
         outcome => outcome?,
     }
     if old.is_readable {

@@ -51,10 +51,11 @@ fn the_advice_leads_from_a_lost_disk_to_a_healthy_store() {
     assert_eq!((code, found["problems"][0]["kind"].as_str()), (7, Some("offline")));
 
     let early = cli.run("disks add @/b");
-    assert_eq!(follow(&cli, &early.stderr, "to replace it").code, 0);
+    let advice = early.stderr.replace(" --backup BACKUP", "");
+    assert_eq!(follow(&cli, &advice, "to replace it").code, 7, "messages would be lost");
 
     let shown = String::from_utf8(cli.run("disks").stdout).unwrap();
-    let asked = follow(&cli, &shown, "gone for good");
+    let asked = follow(&cli, &shown, "without a backup");
     assert_eq!((asked.code, roles(&cli).len()), (0, 2), "{asked:?}");
     let listed = String::from_utf8_lossy(&asked.stdout);
     assert!(listed.contains(" of web, stored") && listed.contains("offline  web"), "{listed}");

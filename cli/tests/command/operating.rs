@@ -401,11 +401,13 @@ fn replace_gives_no_message_up_unless_it_is_told_to() {
     let before = bodies(&cli, "store");
     cli.run("disks replace @/a @/c").text_with_warnings();
     cli.run("copy @/backup").text();
-    for (old, new) in [("b", "d"), ("c", "c")] {
+    // The second time, the store cannot tell where its log ends: `partial-backup-needs-a-removal`.
+    for (old, new, flags) in [("b", "d", "--json"), ("c", "c", "--json --accept-loss")] {
         fs::remove_dir_all(cli.path(old)).unwrap();
         let replace = format!("disks replace @/{old} @/{new}");
         assert_eq!(cli.run(&replace).code, 7);
-        let result = cli.run(&format!("{replace} --backup @/backup --json")).object_with_warnings();
+        let result =
+            cli.run(&format!("{replace} --backup @/backup {flags}")).object_with_warnings();
         assert_eq!(result["restored"]["missing"], json!([]));
         assert!(bodies(&cli, "store") == before);
         assert!(cli.run("verify").text().starts_with("no problems found"));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::base::offsets::Position;
 use crate::directory::retention::{Capacity, Directory, SegmentDecision};
 use crate::disk::lacks_space;
+use crate::engine::Engine;
 use crate::engine::background::charged_bytes;
 use crate::error::{Error, ErrorKind, Result};
 use crate::maintenance::cleaner::Cleaner;
@@ -129,36 +130,13 @@ impl Cleaner {
         let (plan, _) = self.plan_with_holds(&policy, now_ms, false, base);
         let end = plan.start.unwrap_or_default().min(base);
         let Some(first) = plan.deleted().first() else { return Ok(false) };
-        if end <= first.base || !self.has_room_without(end) {
+        if end <= first.base || !has_room_without(engine, end) {
             return Ok(false);
         }
         schedule.restart();
         let text = "its space is needed to restore a newer segment".to_owned();
         let deleted = self.delete_forced(&SegmentDecision { text, ..first.clone() }, now_ms)?;
         Ok(!deleted.is_empty())
-    }
-
-    /// Returns true if another segment would fit after those before `end` were deleted.
-    fn has_room_without(&self, end: Position) -> bool {
-        let directories = &self.engine.directories;
-        let mut all = directories.all();
-        let snapshot = self.engine.log.snapshot();
-        for segment in snapshot.segments().iter().take_while(|segment| segment.end() <= end) {
-            let bytes = segment.allocated_bytes();
-            let owner = all.iter().find(|row| row.id == segment.directory()).cloned();
-            for row in &mut all {
-                if let Some(capacity) = &mut row.capacity {
-                    capacity.used_bytes = capacity.used_bytes.saturating_sub(bytes);
-                }
-                let is_affected = owner.as_ref().is_some_and(|owner| owner.shares_disk(row));
-                if is_affected && row.usage_override.is_none() {
-                    row.usage = row.usage.map(|usage| usage.freed(bytes));
-                }
-            }
-        }
-        let capacity = all.iter().find_map(|row| row.capacity);
-        capacity.is_none_or(|used| used.has_room(&directories.policy()))
-            && all.iter().any(|row| row.is_writer() && row.has_room(directories.segment_limit()))
     }
 
     /// Has cleaning do one step. Returns false if it can free nothing.
@@ -207,4 +185,27 @@ impl Cleaner {
         let Some(way_out) = reason.way_out() else { return error };
         error.with_advice(&format!("the oldest segment is {reason}; {way_out}"))
     }
+}
+
+/// Returns true if another segment would fit after those before `end` were deleted.
+fn has_room_without(engine: &Engine, end: Position) -> bool {
+    let directories = &engine.directories;
+    let mut all = directories.all();
+    let snapshot = engine.log.snapshot();
+    for segment in snapshot.segments().iter().take_while(|segment| segment.end() <= end) {
+        let bytes = segment.allocated_bytes();
+        let owner = all.iter().find(|row| row.id == segment.directory()).cloned();
+        for row in &mut all {
+            if let Some(capacity) = &mut row.capacity {
+                capacity.used_bytes = capacity.used_bytes.saturating_sub(bytes);
+            }
+            let is_affected = owner.as_ref().is_some_and(|owner| owner.shares_disk(row));
+            if is_affected && row.usage_override.is_none() {
+                row.usage = row.usage.map(|usage| usage.freed(bytes));
+            }
+        }
+    }
+    let capacity = all.iter().find_map(|row| row.capacity);
+    capacity.is_none_or(|used| used.has_room(&directories.policy()))
+        && all.iter().any(|row| row.is_writer() && row.has_room(directories.segment_limit()))
 }

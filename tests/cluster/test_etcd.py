@@ -218,7 +218,7 @@ def test_a_leader_with_a_sick_disk_is_replaced_and_returns(create_etcd, create_n
     wait_for_members(etcd, nodes)
 
 
-def test_a_node_that_has_lost_a_disk_continues_once_another_has_the_end(
+def test_a_node_that_has_lost_a_disk_continues_once_another_has_the_log(
     create_etcd, create_node, tmp_path
 ):
     etcd = create_etcd()

@@ -383,6 +383,9 @@ fn membership(mut element: Element, disk: &dyn Disk, path: &Path) -> Result<Elem
     element.add("is_leader", member.is_leader);
     element.add("min_followers", member.min_followers);
     element.add("former_leader", member.former_leader.unwrap_or_default());
+    if member.lacks_end {
+        element.add("lacks_end", true);
+    }
     for epoch in &member.epochs {
         element.add(
             "epoch",

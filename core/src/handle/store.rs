@@ -358,7 +358,8 @@ impl Store {
     }
 
     /// Lets a node open again that has lost the end of its log with a disk. It keeps what it knows
-    /// to be acknowledged, and copies the rest again. Requires: another node has that end.
+    /// to be acknowledged, and cannot lead until it has copied the rest from a leader. Requires:
+    /// another node has all acknowledged messages.
     ///
     /// # Errors
     /// As [`Store::open`].

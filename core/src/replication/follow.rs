@@ -279,6 +279,8 @@ impl Upstream<'_> {
             wait_ms: 0,
         };
         let mut full_since = None;
+        let mut lacks_end = node.member().lacks_end;
+        let mut first_end = None;
         loop {
             fetch.lacks_records = node.state.lock().lacks_records;
             if fetch.lacks_records {
@@ -289,6 +291,12 @@ impl Upstream<'_> {
             let is_stopped = !store(node, fetch.position, &records)?;
             node.grants.follow(records.grant, records.end);
             fetch.position = log.flushed();
+            // All that this node has ever acknowledged was in the leader's log when it connected.
+            let needed_end = *first_end.get_or_insert(records.end);
+            if lacks_end && needed_end <= fetch.position {
+                node.save(&changing, |member| member.lacks_end = false)?;
+                lacks_end = false;
+            }
             set_replicated(engine, records.acknowledged.min(fetch.position));
             fetch.acknowledged = log.visible().end();
             drop(changing);

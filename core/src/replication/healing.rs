@@ -17,7 +17,7 @@ use spanlog_engine::read::{ReadLimits, read_queue};
 use crate::replication::copies::{Fetched, PeerSource, peer_addresses, read_records};
 use crate::replication::incoming::{end_after, left_in_segment};
 use crate::replication::network::Network;
-use crate::replication::node::{Node, scrub_if_short};
+use crate::replication::node::{CurrentRole, Node, scrub_if_short};
 
 /// Parts of segments in one call of the healer. New damage waits for at most so many.
 const BATCH_PARTS: usize = 16;
@@ -133,9 +133,13 @@ impl Healing<'_> {
     fn plan_retry(&mut self) {
         let state = self.node.state.lock();
         let addresses = peer_addresses(&state);
-        if addresses != self.addresses || state.turn != self.turn {
-            self.addresses = addresses;
+        // A node that waits begins a turn with each assignment, many times per second.
+        let has_new_role = state.turn != self.turn && !matches!(state.role, CurrentRole::Waiting);
+        if has_new_role {
             self.turn = state.turn;
+        }
+        if has_new_role || addresses != self.addresses {
+            self.addresses = addresses;
             self.pause = FIRST_PAUSE;
             self.unhealed.clear();
         } else if !self.unhealed.is_empty() && self.retry.remaining().is_zero() {

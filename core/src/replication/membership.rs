@@ -4,10 +4,11 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::directory::with_reserve;
 use spanlog_engine::disk::Disk;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::envelope::{self, Kind};
-use spanlog_engine::files::{REPLICATION, private_dir};
+use spanlog_engine::files::{LOCK, REPLICATION, private_dir};
 
 use crate::options::Options;
 
@@ -41,13 +42,26 @@ pub struct Membership {
     pub former_leader: Option<String>,
     /// The last epochs of the leader's log, oldest first. A follower may not have reached them all.
     pub epochs: Vec<Epoch>,
+    /// The node has given up records that it may have acknowledged, and has not caught up with a
+    /// leader since. Saved only if set, so that other files keep their format.
+    #[serde(skip)]
+    pub lacks_end: bool,
 }
 
 impl Membership {
     /// Returns the content of the file.
-    #[cfg(feature = "replication")]
     pub fn encode(&self) -> Vec<u8> {
+        if self.lacks_end {
+            return envelope::encode(Kind::Replication, &(self, true));
+        }
         envelope::encode(Kind::Replication, self)
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self> {
+        match envelope::decode::<(Self, bool)>(Kind::Replication, bytes) {
+            Ok((member, lacks_end)) => Ok(Self { lacks_end, ..member }),
+            Err(_) => envelope::decode(Kind::Replication, bytes),
+        }
     }
 }
 
@@ -61,7 +75,7 @@ pub fn are_valid(epochs: &[Epoch]) -> bool {
 /// Reads the file. Returns `None` for a store that was never replicated.
 pub fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Option<Membership>> {
     let Some(bytes) = disk.read(path)? else { return Ok(None) };
-    match envelope::decode::<Membership>(Kind::Replication, &bytes) {
+    match Membership::decode(&bytes) {
         Ok(member) if are_valid(&member.epochs) => Ok(Some(member)),
         Err(error) if error.kind() == ErrorKind::Version => Err(error.at(path)),
         _ => {
@@ -80,6 +94,18 @@ pub fn saved_group(disk: &dyn Disk, root: &Path) -> Result<Option<(u64, u64)>> {
         }
         _ => Ok(None),
     }
+}
+
+/// Saves [`Membership::lacks_end`] in the closed store at `root`, if it is a member of a group.
+pub fn save_lack_of_end(disk: &dyn Disk, root: &Path) -> Result<()> {
+    if saved_group(disk, root)?.is_none() {
+        return Ok(());
+    }
+    let _lock = disk.lock(&root.join(LOCK))?;
+    let path = private_dir(root).join(REPLICATION);
+    let member = read_membership(disk, &path)?.unwrap_or_default();
+    let bytes = Membership { lacks_end: true, ..member }.encode();
+    with_reserve(disk, root, || disk.replace(&path, &bytes))
 }
 
 /// Returns true if other nodes have all that the store at `root` has acknowledged, so that it can
@@ -116,11 +142,15 @@ mod tests {
             min_followers: 4,
             former_leader: Some("a:1".into()),
             epochs: vec![Epoch { number: 5, id: 6, start: Position::new(7) }],
+            lacks_end: false,
         };
         let bytes = member.encode();
         assert_eq!(
             bytes[..bytes.len() - 4],
             *b"SPAN\x06\x01\0\0\0\x10\xAC\x02\x01\x01g\x01\x04\x01\x03a:1\x01\x05\x06\x07"
         );
+        assert_eq!(Membership::decode(&bytes).unwrap(), member);
+        let member = Membership { lacks_end: true, ..member };
+        assert_eq!(Membership::decode(&member.encode()).unwrap(), member);
     }
 }

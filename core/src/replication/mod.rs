@@ -60,7 +60,7 @@ mod slave;
 pub use assignment::{Assignment, NodeRole};
 #[cfg(feature = "replication")]
 pub use grants::Grants;
-pub use membership::{can_refetch, read_membership, saved_group};
+pub use membership::{can_refetch, read_membership, save_lack_of_end, saved_group};
 #[cfg(not(feature = "replication"))]
 pub use replica::Grants;
 pub use replica::Replica;

@@ -288,6 +288,8 @@ impl Node {
         log.flush_to(log.appended())?;
         self.save(changing, |member| {
             begin(&mut member.epochs, number, log.appended());
+            // After a forced promotion, this log is the truth.
+            member.lacks_end = false;
             change(member);
         })
     }
@@ -429,9 +431,6 @@ impl Node {
         let has_segments = has_disk && !has_gaps && unreadable.is_empty();
         let missing = joined([needs(engine), unreadable].concat());
         let missing_bytes = missing.iter().map(|range| range.end - range.start).sum();
-        let len = engine.options().segment_size;
-        let last_base = Position::new(flushed.get().saturating_sub(1) / len * len);
-        let has_last = missing.last().is_none_or(|range| range.end <= last_base);
         // Recovery refuses such a log, but does not look at what a read-only store hides.
         let is_short = engine.options().read_only && log.raw().found_end() < log.saved().flushed();
         let state = &mut *self.state.lock();
@@ -466,7 +465,7 @@ impl Node {
         let flushed = self.flushed();
         let can_write = self.check_log().is_ok() && !state.hangs(log);
         let has_tail = !is_short && state.corrupt_tail.is_none_or(|at| at < log.visible().end());
-        let is_whole = has_tail && !self.journal.is_incomplete();
+        let is_whole = has_tail && !member.lacks_end && !self.journal.is_incomplete();
         let is_right = is_whole && report.diverged_at.is_none();
         let is_forced = has_disk && state.promotion == Promotion::Forced;
         Replication {
@@ -477,7 +476,6 @@ impl Node {
             log_epoch: epoch_at(&member.epochs, flushed).0.map_or(0, |epoch| epoch.number),
             min_followers: state.options.min_followers,
             can_lead: can_write && (is_right && has_segments || is_forced),
-            has_end: can_write && is_right && (has_segments || has_last),
             missing_bytes,
             fetched_bytes: state.fetched_bytes,
             is_poisoned: log.status().is(LogState::Poisoned),

@@ -60,8 +60,6 @@ pub struct Replication {
     /// False if the store lacks records, cursors or state that a leader needs, or its disk has
     /// failed or hangs.
     pub can_lead: bool,
-    /// True if it can lead, or lacks only records before its last segment for that.
-    pub has_end: bool,
     /// The bytes of its log that are damaged, offline or lost. It fetches them from other nodes.
     pub missing_bytes: u64,
     /// The bytes that it has fetched in place of such ones since it was opened.

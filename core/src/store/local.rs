@@ -28,7 +28,7 @@ use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
 use crate::delay::{Parking, remove_stale_snapshot};
 use crate::journal::{Claim, Journal, Snapshots};
 use crate::options::Options;
-use crate::replication::{Grants, Replica, can_refetch, saved_group};
+use crate::replication::{Grants, Replica, can_refetch, save_lack_of_end, saved_group};
 use crate::store::deleted_ids::DeletedIds;
 use crate::store::ids::Ids;
 use crate::store::task::Task;
@@ -148,6 +148,8 @@ impl LocalStore {
     pub fn give_up_end(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<()> {
         let options = with_implied(options, can_refetch(disk.as_ref(), root, options))?;
         let clock = Arc::new(Clock::system());
+        // First, so that no crash leaves a shorter log that could win an election.
+        save_lack_of_end(disk.as_ref(), root)?;
         Self::recover_with_gaps(disk, &clock, root, &options, None, Gaps::FetchedWithEnd).map(drop)
     }
 

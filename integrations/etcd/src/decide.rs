@@ -133,7 +133,6 @@ impl Decider {
             group_id: report.group_id,
             epoch: report.epoch,
             can_lead: report.can_lead,
-            has_end: report.has_end,
             is_full: report.is_full,
             wants_to_lead: report.promotion == Promotion::Planned,
             progress: is_electing.then(|| progress(report)),
@@ -404,26 +403,15 @@ impl Leadership {
 /// is not registered, has a wrong disk. Either a member has not restarted, or one of
 /// `min_followers` others is right.
 pub fn has_whole_log(view: &View, group: &Group) -> bool {
-    has_right_node(view, group, |node| node.can_lead)
-}
-
-/// Like [`has_whole_log`], for the last records. The earlier ones may need the caller's disks.
-pub fn has_end_of_log(view: &View, group: &Group) -> bool {
-    has_right_node(view, group, |node| node.has_end)
-}
-
-fn has_right_node(view: &View, group: &Group, is_fit: impl Fn(&Node) -> bool) -> bool {
     if is_outdated(view, group) {
         return false;
     }
     let is_valid = |node: &&Node| {
-        is_fit(node) && node.group_id == group.group_id && node.progress >= Some(group.floor)
+        node.can_lead && node.group_id == group.group_id && node.progress >= Some(group.floor)
     };
     let members = group.in_sync.keys().filter_map(|name| view.nodes.get(name));
     let valid = members.filter(is_valid).count();
-    let is_heir =
-        |(name, node): (&String, &Node)| is_fit(node) && group.has(name, node.incarnation);
-    view.nodes.iter().any(is_heir) || valid >= group.min_followers.max(1) as usize
+    view.heirs(group).next().is_some() || valid >= group.min_followers.max(1) as usize
 }
 
 /// Returns true if etcd was restored from a backup, so that its epochs would be used twice.

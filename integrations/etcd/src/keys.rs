@@ -49,9 +49,6 @@ pub struct Node {
     pub group_id: u64,
     pub epoch: u64,
     pub can_lead: bool,
-    /// See [`Replication::has_end`](spanlog::report::Replication::has_end).
-    #[serde(default)]
-    pub has_end: bool,
     pub is_full: bool,
     /// True while a planned promotion waits.
     pub wants_to_lead: bool,

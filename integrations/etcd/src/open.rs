@@ -9,7 +9,7 @@ use spanlog::internal::disk::OsDisk;
 use spanlog::{Error, ErrorKind, Options, Result, Store};
 
 use crate::args::EtcdArgs;
-use crate::decide::{has_end_of_log, has_whole_log};
+use crate::decide::has_whole_log;
 use crate::keys::{Group, SEGMENT_SIZE, View};
 use crate::session::Session;
 
@@ -26,13 +26,13 @@ const POLL: Duration = Duration::from_millis(20);
 enum Verdict {
     /// etcd is down, or the other nodes may lack acknowledged messages.
     Unknown,
-    /// Other nodes have the acknowledged messages that this one has to give up.
+    /// Other nodes have all acknowledged messages.
     Replaceable,
     /// The log is not known to be a copy of that of the group.
     Unrelated,
 }
 
-/// What a store that does not open has to give up, and so what other nodes must have.
+/// What a store that does not open has to give up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Loss {
     End,
@@ -45,8 +45,8 @@ impl EtcdArgs {
     /// group. Waits for etcd if necessary, and returns `None` once `is_canceled` returns true.
     ///
     /// A store that has lost segments or a disk opens without them. If the end of its log may be
-    /// among them, this first waits until another node is known to have that. After other damage,
-    /// it waits until one has all acknowledged messages, and then discards its log.
+    /// among them, this first waits until another node is known to have all acknowledged messages.
+    /// After other damage, it waits likewise, and then discards its log.
     ///
     /// # Errors
     /// `Invalid` for wrong options, and those of [`Store::open`].
@@ -119,7 +119,7 @@ impl EtcdArgs {
             };
             log::warn!("the store is damaged; waiting for another node with the log: {error}");
             let session = Session::start(self, Some(&group))?;
-            verdict = self.watch_for_copy(&session, loss, &is_copy_of, is_canceled);
+            verdict = self.watch_for_copy(&session, &is_copy_of, is_canceled);
         }
         Ok(None)
     }
@@ -146,7 +146,6 @@ impl EtcdArgs {
     fn watch_for_copy(
         &self,
         session: &Session,
-        loss: Loss,
         is_copy_of: &dyn Fn(&Group) -> bool,
         is_canceled: &dyn Fn() -> bool,
     ) -> Verdict {
@@ -157,7 +156,7 @@ impl EtcdArgs {
         while !is_canceled() {
             session.keep_lease();
             let mut verdict =
-                session.view().map_or(Verdict::Unknown, |view| judge(&view, loss, is_copy_of));
+                session.view().map_or(Verdict::Unknown, |view| judge(&view, is_copy_of));
             // An etcd whose disk hangs still answers, but lets no key expire.
             if verdict == Verdict::Replaceable && last_commit.elapsed() > lease / 4 {
                 if session.can_commit() {
@@ -183,10 +182,9 @@ impl EtcdArgs {
 }
 
 /// Returns what one view shows. It may still have the keys of nodes that have ended.
-fn judge(view: &View, loss: Loss, is_copy_of: &dyn Fn(&Group) -> bool) -> Verdict {
+fn judge(view: &View, is_copy_of: &dyn Fn(&Group) -> bool) -> Verdict {
     match view.group.as_ref().filter(|group| is_copy_of(group)) {
         Some(group) if has_whole_log(view, group) => Verdict::Replaceable,
-        Some(group) if loss == Loss::End && has_end_of_log(view, group) => Verdict::Replaceable,
         Some(_) => Verdict::Unknown,
         None => Verdict::Unrelated,
     }

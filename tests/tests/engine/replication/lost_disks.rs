@@ -39,18 +39,22 @@ struct Node {
     disk: Arc<FaultDisk>,
     store: Store,
     dead: Vec<PathBuf>,
+    /// It has given up its end, and needs a leader to get that back.
+    lacks_end: bool,
 }
 
 impl Node {
     /// Opens the store as `spanlog serve --etcd` does, but never discards its log.
     fn open(machine: Machine) -> Self {
         let disk = Arc::new(FaultDisk::new(machine.disk.clone()));
-        let store = machine.open_on(disk.clone()).unwrap_or_else(|error| {
+        let opened = machine.open_on(disk.clone());
+        let lacks_end = opened.is_err();
+        let store = opened.unwrap_or_else(|error| {
             assert_eq!(error.kind(), ErrorKind::Offline, "{error}");
             Store::give_up_end(disk.clone(), ROOT, &machine.options).unwrap();
             machine.open_on(disk.clone()).unwrap()
         });
-        Self { machine, disk, store, dead: Vec::new() }
+        Self { machine, disk, store, dead: Vec::new(), lacks_end }
     }
 
     fn kill_disk(&mut self, dir: PathBuf) {
@@ -87,7 +91,7 @@ impl Node {
     fn wait_until_healed(&self) {
         wait_for(&self.store, |report| {
             let has_left = self.dead.iter().all(|dir| self.bytes_in(dir) == 0);
-            has_left && report.can_lead && report.missing_bytes == 0
+            has_left && (report.can_lead || self.lacks_end) && report.missing_bytes == 0
         });
     }
 }
@@ -165,7 +169,8 @@ fn random_disks_are_lost_and_only_their_segments_are_fetched() {
             let fetched = report(&nodes[at].store).fetched_bytes - fetched;
             println!("lost {lost}, fetched {fetched}");
             assert!(fetched <= 2 * lost, "{fetched} bytes for {lost}");
-            let leader = if way == "power" { (at + 1) % 3 } else { at };
+            let lacks_end = std::mem::take(&mut nodes[at].lacks_end);
+            let leader = if way == "power" || lacks_end { (at + 1) % 3 } else { at };
             elect_one(&nodes, leader, epoch);
             append_and_check(&nodes, leader, count..count + 40);
             count += 40;
@@ -185,12 +190,29 @@ fn nodes_that_each_lack_another_part_heal_without_a_leader() {
         let seen = report(&node.store);
         assert!(!seen.can_lead && seen.missing_bytes > 0, "{seen:?}");
     }
-    assert_eq!(nodes.each_ref().map(|node| report(&node.store).has_end), [false, true, true]);
     (0..3).for_each(|at| await_election(&nodes, at));
     nodes.iter().for_each(Node::wait_until_healed);
+    elect_one(&nodes, 2, 2);
+    append_and_check(&nodes, 2, 200..220);
+    check(&nodes[1].machine.open_read_only(), 0..220);
+}
+
+/// Two such nodes could otherwise elect one of them, and have the third truncate its log.
+#[test]
+fn a_node_that_has_given_up_its_end_cannot_lead_until_it_has_caught_up() {
+    let mut nodes = filled_group();
+    let restart = |node: &mut Node| node.restart_on(node.machine.disk.kill());
+    let dir = nodes[2].directory_of(0);
+    nodes[2].dead.push(dir);
+    restart(&mut nodes[2]);
+    await_election(&nodes, 2);
+    nodes[2].wait_until_healed();
+    assert!(!report(&nodes[2].store).can_lead);
+    restart(&mut nodes[2]);
+    assert!(!report(&nodes[2].store).can_lead);
     elect_one(&nodes, 0, 2);
     append_and_check(&nodes, 0, 200..220);
-    check(&nodes[1].machine.open_read_only(), 0..220);
+    assert!(report(&nodes[2].store).can_lead);
 }
 
 #[test]

@@ -200,7 +200,18 @@ impl ParkingState {
         is_wanted: impl Fn(&ParkedMessage) -> bool,
     ) -> Result<Vec<u64>> {
         let offsets: Vec<_> = self.set.ids(lane..=lane).map(|(_, offset)| offset).collect();
-        self.find_among(lane, &offsets, is_wanted)
+        let outcome = self.find_among(lane, &offsets, &is_wanted);
+        // Only one transaction has the id, so the others need not be readable.
+        if outcome.is_err() && lane == HALF {
+            for &offset in offsets.iter().rev() {
+                if let Ok(found) = self.find_among(lane, &[offset], &is_wanted)
+                    && !found.is_empty()
+                {
+                    return Ok(found);
+                }
+            }
+        }
+        outcome
     }
 
     /// Reads the messages at `offsets`, and returns the offsets of the wanted ones.

@@ -114,6 +114,23 @@ fn note_unreadable_jobs(world: &mut World) {
     }
 }
 
+/// Marks the jobs that a poll may have passed, because their records or copies are offline.
+fn note_offline_jobs(world: &mut World) {
+    let end = match world.owner().losses() {
+        Ok(losses) => {
+            let offline = losses.iter().filter(|loss| loss.is_offline);
+            offline.map(|loss| loss.positions.end.get()).max().unwrap_or(0)
+        }
+        Err(_) => u64::MAX,
+    };
+    for job in world.model.of_topic(JOBS) {
+        if job.place(0).is_some_and(|place| place.position < end) {
+            job.may_be_passed = true;
+            job.lease = None;
+        }
+    }
+}
+
 /// Takes jobs. Returns false if the poll had nothing to report.
 fn poll(world: &mut World, process: usize) -> Checked<bool> {
     let participant = &mut world.processes[process];
@@ -135,6 +152,9 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         }
     }
     let delivery = outcome?;
+    if !delivery.missed().is_empty() {
+        note_offline_jobs(world);
+    }
     let has_nothing = delivery.is_empty() && delivery.missed().is_empty();
     if has_nothing {
         check_no_job_is_new(world, flushed)?;

@@ -113,6 +113,22 @@ fn an_offline_message_before_the_snapshot_holds_up_no_other() {
 }
 
 #[test]
+fn an_offline_transaction_holds_up_no_other_without_a_key_index() {
+    let machine = Machine::default();
+    let options = options().key_index(false);
+    let store = machine.open(options.clone());
+    let message = Message::new("orders", 0, b"");
+    let offline = store.prepare(&message).unwrap();
+    let missing = roll(&store);
+    deliver_after(&machine, &store, 0);
+    store.close().unwrap();
+    machine.set_unmounted(Some(&missing));
+    let store = machine.open(options);
+    store.commit(&store.prepare(&message).unwrap()).unwrap();
+    assert_eq!(store.commit(&offline).unwrap_err().kind(), ErrorKind::Offline);
+}
+
+#[test]
 fn a_cursor_without_an_order_passes_offline_jobs_and_gets_them_later() {
     for is_reopened in [false, true] {
         let machine = Machine::default();

@@ -297,6 +297,7 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let last = target.segments()?.last().map_or(start, |last| last.base);
     let is_incomplete =
         backup.has_failed && target.losses()?.iter().any(|loss| last < loss.positions.end);
+    let awaits_sector = backup.has_failed && lists_bad_sector_as_lost(world, &target)?;
     backup.has_failed |= !matches!(copied, Ok(Ok(())));
     if let Ok(Err(error)) = &copied
         && error.kind() == ErrorKind::Invalid
@@ -321,7 +322,25 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     if is_incomplete {
         return Err(Stop::KnownFault("backup-completes-only-finished-segments"));
     }
+    if awaits_sector {
+        // An earlier update has reported these records. They are due once they can be read.
+        let bad_sector = world.conditions.bad_sector.take();
+        let outcome = update_backup(world, None);
+        world.conditions.bad_sector = bad_sector;
+        return outcome;
+    }
     Ok(())
+}
+
+/// Returns true if the backup admits that it lacks records of a page that is still unreadable.
+fn lists_bad_sector_as_lost(world: &World, backup: &Store) -> Checked<bool> {
+    let Some((path, at)) = &world.conditions.bad_sector else { return Ok(false) };
+    let base = path.file_stem().and_then(|name| name.to_str()?.parse::<u64>().ok());
+    let is_in_log = world.dirs.iter().any(|dir| path.starts_with(dir));
+    let Some(base) = base.filter(|_| is_in_log) else { return Ok(false) };
+    let page = Position::new(base + at / 4096 * 4096);
+    let losses = backup.losses()?;
+    Ok(losses.iter().any(|loss| loss.positions.start < page + 4096 && page < loss.positions.end))
 }
 
 fn interrupt_update(world: &mut World, backup: &mut Backup) {

@@ -205,6 +205,11 @@ impl<'a> Merge<'a> {
         let has_record = |other: &mut Candidate<'_>| {
             other.window.item(at).is_some_and(|found| found.kind == Kind::Record)
         };
+        // A backup pads a segment early if it could not read the last records.
+        let may_be_early = item.kind == Kind::Padding
+            && self.fate == Fate::Lost
+            && self.engine.log.lineage.is_copy()
+            && !self.candidates.iter_mut().any(|one| one.window.item(at).as_ref() == Some(&item));
         match item.kind {
             _ if self.fate == Fate::Expected => {}
             Kind::Record => {
@@ -213,7 +218,7 @@ impl<'a> Merge<'a> {
                     self.entries.add(&item.view(), Listing::Forgotten);
                 }
             }
-            Kind::Padding if !self.candidates.iter_mut().any(has_record) => {}
+            Kind::Padding if !may_be_early && !self.candidates.iter_mut().any(has_record) => {}
             Kind::Padding | Kind::Filler => {
                 let mut end = item.positions.end;
                 while let Some(next) = window.item(end).filter(|next| next.kind != Kind::Record) {

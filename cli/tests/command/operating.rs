@@ -264,12 +264,12 @@ fn repeated_copy_adds_new_messages() {
     fs::write(cli.path("offsets.json"), offsets).unwrap();
     cli.run("cursors import --apply @/offsets.json").text();
     let copy = "copy @/backup --json";
-    assert_eq!(cli.run(copy).object()["records"], 2000);
+    // The import has written the new cursor to the log.
+    assert_eq!(cli.run(copy).object()["records"], 2001);
     assert_eq!(cli.run(copy).object()["records"], 0);
-    // The first append also writes the new cursor to the log.
-    for (text, records) in [("one", 2), ("two", 1), ("three", 1)] {
+    for text in ["one", "two", "three"] {
         cli.run(&format!("append --topic web --queue 1 {text}")).text();
-        assert_eq!(cli.run(copy).object_with_warnings()["records"], records);
+        assert_eq!(cli.run(copy).object_with_warnings()["records"], 1);
     }
     assert_eq!(bodies(&cli, "backup"), bodies(&cli, "store"));
     // To restore the backup, move it back.

@@ -119,8 +119,8 @@ pub struct Sent {
     pub may_be_deleted: bool,
     /// True if the cursor has had it as a job after its segment was deleted.
     pub is_moved: bool,
-    /// True if the cursor may have passed it in a bad sector. It is in no count or list then, but
-    /// has to be delivered in the end.
+    /// True if the cursor may have passed it in a bad sector or on a missing disk. It may be in no
+    /// count or list then, but has to be delivered in the end.
     pub may_be_passed: bool,
     pub ack: Ack,
     /// The number of times that it may have been delivered as a job.

@@ -202,14 +202,10 @@ impl<'a> Merge<'a> {
             self.begin_stretch(end, remains);
             return Ok(None);
         };
-        let has_record = |other: &mut Candidate<'_>| {
-            other.window.item(at).is_some_and(|found| found.kind == Kind::Record)
+        let mut is_offered = |kind| {
+            let mut items = self.candidates.iter_mut().filter_map(|other| other.window.item(at));
+            items.any(|found| found.kind == kind)
         };
-        // A backup pads a segment early if it could not read the last records.
-        let may_be_early = item.kind == Kind::Padding
-            && self.fate == Fate::Lost
-            && self.engine.log.lineage.is_copy()
-            && !self.candidates.iter_mut().any(|one| one.window.item(at).as_ref() == Some(&item));
         match item.kind {
             _ if self.fate == Fate::Expected => {}
             Kind::Record => {
@@ -218,7 +214,8 @@ impl<'a> Merge<'a> {
                     self.entries.add(&item.view(), Listing::Forgotten);
                 }
             }
-            Kind::Padding if !may_be_early && !self.candidates.iter_mut().any(has_record) => {}
+            // Otherwise it may stand for the last records of the segment.
+            Kind::Padding if is_offered(Kind::Padding) && !is_offered(Kind::Record) => {}
             Kind::Padding | Kind::Filler => {
                 let mut end = item.positions.end;
                 while let Some(next) = window.item(end).filter(|next| next.kind != Kind::Record) {

@@ -2912,7 +2912,8 @@ export interface Metrics {
 
 /**
  * Messages that retention deleted, or that were lost with their disk, before the cursor
- * acknowledged them. The cursor continues after them.
+ * acknowledged them. The cursor continues after them. One without an order also reports damaged and
+ * offline messages, and delivers them once they can be read.
  */
 export interface MissedRange {
   /** Number of the queue. */
@@ -3223,8 +3224,6 @@ export interface Replication {
    * or hangs.
    */
   canLead: boolean;
-  /** True if it can lead, or lacks only records before its last segment for that. */
-  hasEnd: boolean;
   /** The bytes of its log that are damaged, offline or lost. It fetches them from other nodes. */
   missingBytes: number;
   /** The bytes that it has fetched in place of such ones since it was opened. */

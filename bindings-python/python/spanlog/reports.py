@@ -703,7 +703,8 @@ class Metrics:
 @dataclass(frozen=True, slots=True)
 class MissedRange:
     """Messages that retention deleted, or that were lost with their disk, before the cursor
-    acknowledged them. The cursor continues after them.
+    acknowledged them. The cursor continues after them. One without an order also reports damaged
+    and offline messages, and delivers them once they can be read.
 
     Attributes:
         queue: Number of the queue.
@@ -983,7 +984,6 @@ class Replication:
         min_followers: The option `min_followers`.
         can_lead: False if the store lacks records, cursors or state that a leader needs, or its
             disk has failed or hangs.
-        has_end: True if it can lead, or lacks only records before its last segment for that.
         missing_bytes: The bytes of its log that are damaged, offline or lost. It fetches them from
             other nodes.
         fetched_bytes: The bytes that it has fetched in place of such ones since it was opened.
@@ -1014,7 +1014,6 @@ class Replication:
     log_epoch: int
     min_followers: int
     can_lead: bool
-    has_end: bool
     missing_bytes: int
     fetched_bytes: int
     is_poisoned: bool

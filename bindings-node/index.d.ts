@@ -2360,22 +2360,6 @@ export type Offset = bigint | number;
 
 // Generated from the reports (interfaces):
 
-/** The content of the file `source`. */
-export interface Ancestry {
-  /** What has become of the copy. */
-  descent: Descent;
-  /** The id of the store whose log it has, even if that came through another copy. */
-  source: number;
-  /** The id that this store shares with the other nodes of its group. */
-  group: number;
-  /** No byte from here on was copied. */
-  end: bigint;
-  /** The time of the last moment that was copied completely, in milliseconds since 1970. */
-  timeMs?: number;
-  /** The ranges that were left out since then, and that the list of losses does not have yet. */
-  omitted: Range[];
-}
-
 /** What a backup or its update has copied. */
 export interface BackupReport {
   /** Number of new records. */
@@ -2482,15 +2466,6 @@ export interface DeletedSegment {
   /** Why it was deleted, for people. */
   reason: string;
 }
-
-/** What has become of a copy. */
-export type Descent =
-  /** It is unchanged, and can be updated. */
-  | 'backup'
-  /** The same, but it is a complete copy of a backup, and so probably about to be used. */
-  | 'restored'
-  /** It has changes of its own. */
-  | 'independent';
 
 /** State of a directory. */
 export interface DirectoryReport {

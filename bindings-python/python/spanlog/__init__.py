@@ -97,7 +97,6 @@ from .errors import (
     VersionError,
 )
 from .reports import (
-    Ancestry,
     BackupReport,
     Bounds,
     CleanPlan,
@@ -143,7 +142,6 @@ from .worker import Worker
 
 # `cargo xtask gen` updates this list, and the imports of the reports.
 __all__ = [
-    "Ancestry",
     "BackupReport",
     "Batch",
     "Bounds",

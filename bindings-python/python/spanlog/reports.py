@@ -103,28 +103,6 @@ class Delivery:
 
 
 @dataclass(frozen=True, slots=True)
-class Ancestry:
-    """The content of the file `source`.
-
-    Attributes:
-        descent: What has become of the copy.
-        source: The id of the store whose log it has, even if that came through another copy.
-        group: The id that this store shares with the other nodes of its group.
-        end: No byte from here on was copied.
-        time: The time of the last moment that was copied completely, in seconds since 1970.
-        omitted: The ranges that were left out since then, and that the list of losses does not have
-            yet.
-    """
-
-    descent: Descent
-    source: int
-    group: int
-    end: int
-    time: float | None
-    omitted: list[range]
-
-
-@dataclass(frozen=True, slots=True)
 class BackupReport:
     """What a backup or its update has copied.
 
@@ -259,14 +237,6 @@ class DeletedSegment:
     at: float
     is_forced: bool
     reason: str
-
-
-# What has become of a copy.
-Descent = Literal[
-    "backup",
-    "restored",
-    "independent",
-]
 
 
 @dataclass(frozen=True, slots=True)

@@ -267,8 +267,8 @@ impl<'a> StoreCopy<'a> {
         let skips = self.source.options.on_damage == OnDamage::Skip;
         match &moment.journal {
             Ok(journal) if lacks_changes(journal.values()) && !is_first && !skips => {
-                let text = "the source has lost changes of its cursors or state, so the backup keeps \
-                            its own";
+                let text = "the source has lost changes of its cursors or state, so the backup \
+                            keeps its own";
                 return Err(Error::new(ErrorKind::Corrupt, text).at(self.source.engine.root()));
             }
             Ok(journal) => target.journal.import(journal.clone(), deletions)?,

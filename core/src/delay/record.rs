@@ -109,7 +109,7 @@ pub fn may_end(record: &MessageView<'_>) -> bool {
 }
 
 /// Returns true if `record` delivers, commits, cancels or replaces `parked`. Positions and
-/// offsets are not compared: a broker does not store them, and copying a store changes them.
+/// offsets are not compared: a broker does not store them, and converting a store changes them.
 pub fn ends(record: &MessageView<'_>, parked: &MessageView<'_>) -> bool {
     if let Some(id) = canceled_id(record) {
         return record.topic() == parked.topic()

@@ -82,7 +82,7 @@ pub fn is_padding(head: &[u8], left: u64) -> bool {
 fn is_rest_of_padding(head: &[u8]) -> bool {
     (1..PADDING_BYTES).any(|before| {
         let whole = padding((PADDING_BYTES + before) as u32);
-        head.starts_with(&whole[before as usize..])
+        whole.get(before as usize..).is_some_and(|rest| head.starts_with(rest))
     })
 }
 

@@ -20,6 +20,7 @@ const WRITTEN: [(&str, &[&str]); 3] = [
 
 /// Public structures that implement `Serialize` only for files, other processes or other nodes.
 const NOT_REPORTS: &[&str] = &[
+    "Ancestry",
     "Assignment",
     "Call",
     "Catalogue",

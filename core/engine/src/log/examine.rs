@@ -74,8 +74,9 @@ pub(crate) fn examine_with(
     // A good page in the cache may hide a bad one on the device.
     if effort != Effort::Scrub && log.damage.has_any_in(&examined) {
         examiner.bypass_cache(log);
-        let (_, more) = examiner.run(positions, &mut |_| {})?;
-        found.extend(more);
+        // All that may be cleared. A walk to `positions` could begin after an earlier bad sector.
+        let (_, more) = examiner.run(&examined, &mut |_| {})?;
+        found.extend(more.into_iter().filter(|range| examined.start < range.positions.end));
         found.sort_by_key(|range| range.positions.start);
         for DamagedRange { positions, .. } in &found {
             examined = examined.start.min(positions.start)..examined.end.max(positions.end);

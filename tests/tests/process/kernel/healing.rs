@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::fs::{self, File};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
@@ -12,12 +12,16 @@ use std::time::Duration;
 use fastrand::Rng;
 use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
+use spanlog_tests::rounds::seeds;
 
 const SECTOR_BYTES: u64 = 4096;
 const SEGMENT_BYTES: u64 = 256 << 10;
 
 /// The part of the log that gets damaged: two segments on each disk.
 const OLD_BYTES: u64 = 24 * SEGMENT_BYTES;
+
+/// It puts a bad sector where the examination of a later one begins.
+const FIRST_SEED: u64 = 1_913_860_133_981_173_099;
 
 /// Random bytes, so that each sector can be found by its content.
 fn body(number: u64) -> Vec<u8> {
@@ -39,9 +43,9 @@ fn mount_all(top: &Path) -> Result<(Vec<Mount>, Mount), String> {
 
 /// Damages 100 random sectors, half of them in one bit. Returns the positions that are affected.
 fn damage(store: &Store, disks: &[Mount], medium: &Mount) -> Vec<Range<u64>> {
-    let seed = fastrand::u64(..);
+    let seed = seeds(1).next_back().unwrap();
     println!("seed {seed}");
-    let mut rng = Rng::with_seed(seed);
+    let mut rng = Rng::with_seed(seed.wrapping_add(FIRST_SEED));
     let segments = store.segments().unwrap();
     let mut sectors: Vec<_> = (0..OLD_BYTES).step_by(SECTOR_BYTES as usize).collect();
     rng.shuffle(&mut sectors);
@@ -64,7 +68,21 @@ fn damage(store: &Store, disks: &[Mount], medium: &Mount) -> Vec<Range<u64>> {
         }
     }
     medium.spoil_blocks(|block| bad.contains(block));
+    for hit in hits.iter().filter(|hit| hit.end - hit.start == SECTOR_BYTES) {
+        let path = &segments[(hit.start / SEGMENT_BYTES) as usize].path;
+        assert!(is_unreadable(path, hit.start % SEGMENT_BYTES), "{hit:?} was not damaged");
+    }
     hits
+}
+
+/// Asks the device for the sector at offset `at` of a file.
+fn is_unreadable(path: &Path, at: u64) -> bool {
+    #[repr(align(4096))]
+    struct Sector([u8; SECTOR_BYTES as usize]);
+    let mut sector = Sector([0; SECTOR_BYTES as usize]);
+    let file = File::options().read(true).custom_flags(libc::O_DIRECT).open(path).unwrap();
+    let outcome = file.read_exact_at(&mut sector.0, at);
+    outcome.is_err_and(|error| error.raw_os_error() == Some(libc::EIO))
 }
 
 /// Returns the numbers of the `records` that overlap any of the `ranges`.

@@ -15,7 +15,7 @@ use spanlog_tests::simulation::{Summary, simulate};
 const FIXED_SEEDS: u64 = 300;
 
 /// Further seeds of every run. Each has a pair of an operation and a fault that those lack.
-const RARE_SEEDS: [u64; 1] = [492];
+const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Maximum number of seeds until the checks must detect a silent fault.
 const MAX_SEEDS: u64 = 3000;

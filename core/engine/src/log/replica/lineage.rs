@@ -30,9 +30,12 @@ pub enum Descent {
 pub struct Ancestry {
     /// What has become of the copy.
     pub descent: Descent,
-    /// The id of the store whose log it has, even if that came through another copy.
+    /// The id of the store whose log it has, even if that came through another copy. The ids are
+    /// random, and must not make the length of the file so.
+    #[serde(with = "postcard::fixint::be")]
     pub source: u64,
     /// The id that this store shares with the other nodes of its group.
+    #[serde(with = "postcard::fixint::be")]
     pub group: u64,
     /// No byte from here on was copied.
     pub end: Position,
@@ -164,7 +167,7 @@ mod tests {
         let bytes = envelope::encode(Kind::Ancestry, &ancestry);
         assert_eq!(
             bytes[..bytes.len() - 4],
-            *b"SPAN\x0e\x01\0\0\0\x08\x01\x07\x08\xac\x02\x01\x04\0"
+            *b"SPAN\x0e\x01\0\0\0\x16\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\xac\x02\x01\x04\0"
         );
         assert_eq!(Ancestry::decode(&bytes).unwrap(), ancestry);
     }

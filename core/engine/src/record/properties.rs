@@ -142,6 +142,15 @@ pub(super) fn has_torn_end(properties: &[u8]) -> bool {
     open.rsplit(|byte| *byte == VALUE_END).next().is_some_and(|last| last.contains(&0))
 }
 
+/// Returns true if the place of a record checksum has bytes that are not text. All encoders write
+/// UTF-8, so other data has overwritten the end of the record.
+pub(super) fn has_garbled_end(properties: &[u8]) -> bool {
+    let Some(tail) = properties.last_chunk::<RECORD_CHECKSUM_BYTES>() else { return false };
+    // A character may have begun before the tail.
+    let continued = tail.iter().take(3).take_while(|byte| (0x80..0xC0).contains(*byte)).count();
+    str::from_utf8(tail.split_at(continued).1).is_err()
+}
+
 /// Returns a checksum in decimal, **lowest digit first**, padded with zeros.
 #[inline]
 #[allow(clippy::indexing_slicing, reason = "the indexes are below 100")]
@@ -240,6 +249,17 @@ mod tests {
         }
         for broken in [&b"\0"[..], b"A\x01\0", b"A\x011\x02\0\0", b"A\x011\x02\0\x01123\x02"] {
             assert!(has_torn_end(broken), "{broken:?}");
+        }
+    }
+
+    #[test]
+    fn only_bytes_that_are_not_text_mean_a_garbled_end() {
+        for ascii in 0..4 {
+            let text = format!("A\x01{}{}", "\u{1F600}".repeat(9), "x".repeat(ascii));
+            assert!(!has_garbled_end(text.as_bytes()), "{text}");
+        }
+        for byte in [0x80, 0xC3, 0xFF] {
+            assert!(has_garbled_end(&[byte; 30]), "{byte}");
         }
     }
 

@@ -16,8 +16,8 @@ use super::layout::{
 };
 use super::message::{Message, sys_flag};
 use super::properties::{
-    digits, find_properties, has_record_checksum, has_torn_end, parking, property, split_keys,
-    split_properties, split_record_checksum,
+    VALUE_END, digits, find_properties, has_garbled_end, has_record_checksum, has_torn_end,
+    parking, property, split_keys, split_properties, split_record_checksum,
 };
 use super::topic::{DELAY_TOPIC, is_directory_name, is_system_topic};
 use crate::base::bytes::{array, read_i16, read_i32, read_i64};
@@ -409,9 +409,15 @@ impl<'a> MessageView<'a> {
         has_record_checksum(self.properties)
     }
 
+    /// Returns true if no separator follows the last property. Either RocketMQ 4.9.1 to 5.1 has
+    /// written the record, or its end was overwritten.
+    pub(crate) fn has_open_end(&self) -> bool {
+        self.properties.last().is_some_and(|byte| *byte != VALUE_END)
+    }
+
     /// Verifies the checksum of the body and, if there is one, of the whole record. The checksum of
     /// an empty body is ignored. Without a record checksum, the end of the properties is checked
-    /// for zeros that a torn write left.
+    /// for the zeros of a torn write, and for bytes that are not text.
     ///
     /// # Errors
     /// [`Damage::BodyChecksum`], [`Damage::RecordChecksum`] or [`Damage::BadProperties`].
@@ -421,8 +427,8 @@ impl<'a> MessageView<'a> {
             return Err(Damage::BodyChecksum);
         }
         if !self.has_record_checksum() {
-            let is_torn = has_torn_end(self.properties);
-            return if is_torn { Err(Damage::BadProperties) } else { Ok(()) };
+            let is_overwritten = has_torn_end(self.properties) || has_garbled_end(self.properties);
+            return if is_overwritten { Err(Damage::BadProperties) } else { Ok(()) };
         }
         let (covered, stored) = split_record_checksum(self.record).ok_or(Damage::RecordChecksum)?;
         let found = digits(checksum_around(covered, self.body_range(), body_crc));

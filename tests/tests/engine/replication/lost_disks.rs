@@ -351,19 +351,27 @@ fn records_of_another_epoch_heal_nothing() {
     check(&nodes[0].store, 0..60);
 }
 
-#[test]
-fn a_record_whose_checksum_is_overwritten_by_garbage_is_healed() {
+/// Overwrites a record from its last 24 bytes on, and returns true if a scrub has it healed.
+fn heals_overwritten_checksum(garbage: &[u8]) -> bool {
     let [leader, follower] = machines().map(Node::open);
     elect(&leader.store, 1, &[&follower.store]);
     append(&leader.store, 0..1);
     let end = try_append(&leader.store, 1).unwrap().position.get();
     wait_for_copy(&follower.store, &leader.store);
     let path = &follower.store.segments().unwrap()[0].path;
-    follower.machine.disk.corrupt(path, end - 24, &[b'?'; 48]).unwrap();
+    follower.machine.disk.corrupt(path, end - 24, garbage).unwrap();
     follower.store.scrub().unwrap();
     follower.wait_until_healed();
     let read = |node: &Node| node.store.read_log(Position::ZERO, end as usize).unwrap();
-    known_fault("garbage-hides-a-record-checksum", read(&follower) == read(&leader));
+    read(&follower) == read(&leader)
+}
+
+#[test]
+fn a_record_whose_checksum_is_overwritten_by_garbage_is_healed() {
+    assert!(heals_overwritten_checksum(&[0xFF; 24]));
+    assert!(heals_overwritten_checksum(&[0xFF; 48]));
+    assert!(heals_overwritten_checksum(&[b'?'; 48]));
+    known_fault("text-hides-a-record-checksum", heals_overwritten_checksum(&[b'?'; 24]));
 }
 
 /// Runs `work` while the leader appends from message 200 on. Returns the number of messages.
@@ -420,7 +428,8 @@ fn one_scrub_heals_a_hundred_sectors_and_bits_under_load() {
                         .disk
                         .set_conditions(Conditions { bad_sector, ..Conditions::default() });
                 } else if rng.bool() {
-                    disk.corrupt(path, sector, &[0; 512]).unwrap();
+                    let byte = rng.choice([0, 0xFF]).unwrap();
+                    disk.corrupt(path, sector, &[byte; 512]).unwrap();
                 } else {
                     disk.flip(path, sector + rng.u64(..512), 1 << rng.u8(..8)).unwrap();
                 }

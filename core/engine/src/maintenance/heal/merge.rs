@@ -157,7 +157,7 @@ impl<'a> Merge<'a> {
             }
             if let Some(item) = self.keep()? {
                 let is_suspect = self.engine.log.damage.find(self.at).is_some();
-                if !is_suspect || self.agrees_with_queues(&item)? {
+                if !is_suspect || self.is_confirmed(&item)? {
                     self.at = item.positions.end;
                     // The cache may be intact although the device is not.
                     let piece = if is_suspect { Piece::Found(item) } else { Piece::Kept(item) };
@@ -228,11 +228,21 @@ impl<'a> Merge<'a> {
         Ok(Some(item))
     }
 
-    /// Without a checksum of the whole record, only its entry can show that it is corrupt.
-    fn agrees_with_queues(&mut self, item: &Item) -> Result<bool> {
-        Ok(item.kind != Kind::Record
-            || item.view().has_record_checksum()
-            || matches!(self.entries.find(&item.view())?, Listing::Listed | Listing::Unindexed))
+    /// Without a checksum of the whole record, only its entry can show that it is corrupt, or a
+    /// copy that has one.
+    fn is_confirmed(&mut self, item: &Item) -> Result<bool> {
+        if item.kind != Kind::Record || item.view().has_record_checksum() {
+            return Ok(true);
+        }
+        for Candidate { window, .. } in &mut self.candidates {
+            if let Some(copy) = window.item(self.at)
+                && copy.kind == Kind::Record
+                && copy.view().has_record_checksum()
+            {
+                return Ok(false);
+            }
+        }
+        Ok(matches!(self.entries.find(&item.view())?, Listing::Listed | Listing::Unindexed))
     }
 
     fn begin_stretch(&mut self, end: Position, remains: Remains) {

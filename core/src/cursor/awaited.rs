@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use spanlog_engine::Engine;
+use spanlog_engine::engine::damage::is_lasting_damage;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
-use spanlog_engine::log::DamageCause;
 use spanlog_engine::read::end_of_lost;
 
-/// Returns the first of the `skipped` offsets whose message is back, or may only be offline or
-/// unreadable. A corrupt one does not return by itself, and would keep the log for ever.
+/// Returns the first of the `skipped` offsets whose message is back, or may return by itself. Any
+/// other would keep the log for ever.
 pub fn first_awaited(engine: &Engine, queue: &ConsumeQueue, skipped: &[Range<u64>]) -> Option<u64> {
     let reader = engine.log().reader();
     let min = queue.bounds().min.get();
@@ -19,7 +19,7 @@ pub fn first_awaited(engine: &Engine, queue: &ConsumeQueue, skipped: &[Range<u64
             if first >= offsets.end {
                 return None;
             }
-            if !is_corrupt(engine, queue, first) {
+            if !has_lasting_damage(engine, queue, first) {
                 return Some(first);
             }
             start = first + 1;
@@ -27,8 +27,7 @@ pub fn first_awaited(engine: &Engine, queue: &ConsumeQueue, skipped: &[Range<u64
     })
 }
 
-fn is_corrupt(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> bool {
+fn has_lasting_damage(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> bool {
     let Ok(Some((_, entry))) = queue.next_entry(offset, offset + 1) else { return false };
-    let damage = engine.log().damage().find(entry.position);
-    damage.is_some_and(|damage| damage.cause == DamageCause::Corrupt)
+    is_lasting_damage(engine, entry.position)
 }

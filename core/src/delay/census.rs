@@ -7,7 +7,7 @@ use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
 
 use crate::delay::record::{destination, is_parked};
-use crate::delay::replay::read_parked;
+use crate::delay::replay::{read_parked, read_undamaged};
 use crate::delay::requests::append_cancellation;
 use crate::delay::set::{HALF, TIMER, queue_of};
 use crate::delay::state::{Destination, ParkingState};
@@ -112,7 +112,7 @@ impl ParkingState {
                 continue;
             }
             let mut found = BTreeMap::<Destination, u64>::new();
-            let visited = read_parked(engine, block.0, &offsets_of(block, unread), |stored| {
+            let visited = read_undamaged(engine, block.0, &offsets_of(block, unread), |stored| {
                 if let Ok(view) = stored.decode()
                     && is_parked(&view)
                     && let Some((topic, queue)) = destination(&view)
@@ -122,11 +122,20 @@ impl ParkingState {
                 }
                 Ok(())
             });
-            if visited.is_err() {
-                outcome = visited;
-                continue;
-            }
+            let damaged = match visited {
+                Ok(damaged) => damaged,
+                Err(error) => {
+                    outcome = Err(error);
+                    continue;
+                }
+            };
             *read |= unread;
+            for offset in damaged {
+                *read &= !(1 << (offset % 64));
+                // Its error keeps a purge from claiming that no message is left.
+                outcome =
+                    outcome.and_then(|()| read_parked(engine, block.0, &[offset], |_| Ok(())));
+            }
             for (destination, bits) in found {
                 destinations.blocks.entry(destination).or_default().push((block, bits));
             }

@@ -9,13 +9,16 @@ use std::slice;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::bridges::bridged_end;
+use spanlog_engine::engine::damage::is_lasting_damage;
 use spanlog_engine::error::Result;
+use spanlog_engine::log::DamagedRange;
+use spanlog_engine::maintenance::heal::joined;
 use spanlog_engine::maintenance::loss::offline_positions;
 
 use crate::delay::replay::lanes;
 use crate::delay::set::ParkedSet;
 
-/// The parts of the log that a replay cannot read for now.
+/// The parts of the log that a replay cannot read for now: missing disks and new bad sectors.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Outage {
     offline: Vec<Range<Position>>,
@@ -24,7 +27,13 @@ pub(super) struct Outage {
 
 impl Outage {
     pub(super) fn of(engine: &Engine) -> Self {
-        Self { offline: offline_positions(engine), bridged_end: bridged_end(engine) }
+        let mut offline = offline_positions(engine);
+        for DamagedRange { positions, .. } in engine.log().damage().ranges() {
+            if !is_lasting_damage(engine, positions.start) {
+                offline.push(positions);
+            }
+        }
+        Self { offline: joined(offline), bridged_end: bridged_end(engine) }
     }
 
     /// Returns the position from which the whole log can be read.

@@ -8,9 +8,11 @@ use rustc_hash::FxBuildHasher;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::engine::bridges::bridged_end;
+use spanlog_engine::engine::damage::is_lasting_damage;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{PARKED, discard, is_unreadable, private_dir};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, QueueRef, end_of_unused};
+use spanlog_engine::log::confirm_damage;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 use spanlog_engine::record::MessageView;
@@ -45,6 +47,49 @@ pub fn read_parked(
         offsets = &offsets[offsets.partition_point(|&offset| offset < next)..];
     }
     Ok(())
+}
+
+/// Like [`read_parked`], but omits the damaged records, and returns their offsets. May visit a
+/// record twice.
+pub fn read_undamaged(
+    engine: &Engine,
+    lane: u64,
+    offsets: &[u64],
+    mut visit: impl FnMut(Stored<'_>) -> Result<()>,
+) -> Result<Vec<u64>> {
+    let mut damaged = Vec::new();
+    if read_parked(engine, lane, offsets, &mut visit).is_ok() {
+        return Ok(damaged);
+    }
+    for &offset in offsets {
+        if let Err(error) = read_parked(engine, lane, &[offset], &mut visit) {
+            damaged_position(engine, (lane, offset), &error).ok_or(error)?;
+            damaged.push(offset);
+        }
+    }
+    Ok(damaged)
+}
+
+/// Returns the position of a parked record, if damage explains the `error` of reading it.
+fn damaged_position(
+    engine: &Engine,
+    (lane, offset): (u64, u64),
+    error: &Error,
+) -> Option<Position> {
+    if !matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io) {
+        return None;
+    }
+    let (topic, id) = queue_of(lane);
+    let (_, entry) = engine.queues().find(topic, id)?.next_entry(offset, offset + 1).ok()??;
+    confirm_damage(engine.log(), entry.position)?;
+    Some(entry.position)
+}
+
+/// Returns true if only a backup could bring the record at `position` back. May read it.
+pub fn is_given_up(engine: &Engine, position: Position) -> bool {
+    confirm_damage(engine.log(), position).is_some()
+        && is_lasting_damage(engine, position)
+        && !engine.log().raw().expects_repair()
 }
 
 pub fn snapshot_path(engine: &Engine) -> PathBuf {
@@ -132,7 +177,10 @@ impl ParkedSet {
             for error in skipped {
                 let is_temporary = match error.kind() {
                     ErrorKind::Corrupt => engine.log().raw().expects_repair(),
-                    kind => kind == ErrorKind::Offline,
+                    ErrorKind::Offline => {
+                        error.offset().is_none_or(|at| !is_given_up(engine, Position::new(at)))
+                    }
+                    _ => false,
                 };
                 if is_temporary {
                     return Err(error);
@@ -237,7 +285,7 @@ impl ParkedSet {
     }
 }
 
-/// Visits a parked record unless it is corrupt: it cannot be delivered then.
+/// Visits a parked record unless it stays damaged: it cannot be delivered then.
 fn visit_intact(
     engine: &Engine,
     (lane, offset): (u64, u64),
@@ -249,7 +297,15 @@ fn visit_intact(
         {
             Ok(())
         }
-        other => other,
+        Err(error) => match damaged_position(engine, (lane, offset), &error) {
+            Some(position) if is_given_up(engine, position) => Ok(()),
+            Some(position) if error.kind() == ErrorKind::Io => {
+                let text = format!("a parked message is in a bad sector: {error}");
+                Err(Error::new(ErrorKind::Offline, text).with_offset(position.get()))
+            }
+            _ => Err(error),
+        },
+        Ok(()) => Ok(()),
     }
 }
 

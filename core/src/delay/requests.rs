@@ -16,7 +16,7 @@ use crate::delay::record::{
     CANCELS, DELIVER_MS, REAL_QUEUE, REAL_TOPIC, ROLLS_BACK, SLOT_MS, TIMER_TOPIC, destination,
     parked_ms,
 };
-use crate::delay::replay::read_parked;
+use crate::delay::replay::{read_parked, read_undamaged};
 use crate::delay::set::{HALF, TIMER, queue_of};
 use crate::delay::state::{ParkingState, append_copy, unparked};
 
@@ -58,7 +58,7 @@ impl ParkedMessage {
 
 impl ParkingState {
     /// Returns the `max` earliest messages that are wanted: prepared ones if `lane` is [`HALF`],
-    /// otherwise delayed ones.
+    /// otherwise delayed ones. Omits those that are too damaged to be described.
     pub fn list(
         &mut self,
         lane: u64,
@@ -78,7 +78,7 @@ impl ParkingState {
                 break;
             }
             let offsets: Vec<_> = self.set.offsets(block).collect();
-            read_parked(&self.engine, block.0, &offsets, |stored| {
+            read_undamaged(&self.engine, block.0, &offsets, |stored| {
                 let id = (block.0, stored.queue_offset().get());
                 let message =
                     ParkedMessage::of(&stored.decode()?, self.levels()).filter(&is_wanted);

@@ -9,7 +9,7 @@ use spanlog_engine::maintenance::cleaner::{Movable, Occupancy, Oldest};
 use spanlog_engine::record::MessageView;
 
 use crate::delay::record::{TIMER_TOPIC, parked_ms};
-use crate::delay::replay::{lanes, read_parked};
+use crate::delay::replay::{is_given_up, lanes, read_parked};
 use crate::delay::set::{HALF, TIMER, UNKNOWN_MS};
 use crate::delay::state::{ParkingState, append_delivered, append_moved};
 
@@ -125,7 +125,24 @@ impl ParkingState {
         if position >= end {
             return Ok(None);
         }
-        let Some(id @ (_, offset)) = self.set.ids(lane..=lane).next() else { return Ok(None) };
+        let Some(id) = self.set.ids(lane..=lane).next() else { return Ok(None) };
+        match self.move_message(id) {
+            // Until then, a backup may heal it.
+            Err(error)
+                if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io)
+                    && self.engine.directories().is_full()
+                    && is_given_up(&self.engine, position) =>
+            {
+                log::error!("the full store gives up a damaged parked message: {error}");
+                self.set.remove(id);
+                Ok(Some(0))
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn move_message(&mut self, id: (u64, u64)) -> Result<Option<u64>> {
+        let (lane, offset) = id;
         if lane >= TIMER {
             let len = self.end(id, append_delivered_or_moved)?;
             self.last_copy_end = self.changed_to;

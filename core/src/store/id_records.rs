@@ -8,7 +8,6 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::last_deleted_position;
-use spanlog_engine::log::examine;
 use spanlog_engine::record::{MessageView, property};
 
 /// A hash of a topic and an id. It is so long that no two are equal.
@@ -77,20 +76,13 @@ pub fn read_ids(
             offline.push(part);
             continue;
         }
-        let mut rest = part.clone();
-        let walked = engine.log().walk(part.clone(), &mut |view| {
-            rest.start = view.position() + u64::from(view.size());
-            visit_record(view);
-        });
-        let Err(error) = walked else { continue };
+        let Err(error) = engine.log().walk(part.clone(), &mut visit_record) else { continue };
         if directories.is_readable(segment.directory()) {
             // This may be the first sign of the failure.
             directories.probe();
         }
         if directories.is_readable(segment.directory()) {
-            // The disk works, so this reads around its bad sectors.
-            examine(engine.log(), rest, &mut visit_record).map_err(|_| error)?;
-            continue;
+            return Err(error);
         }
         log::debug!("cannot read the ids of a segment: {error}");
         offline.push(part);

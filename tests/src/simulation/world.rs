@@ -550,6 +550,8 @@ fn random_limits(rng: &mut Rng) -> Limits {
     if later.u32(..3) == 0 {
         limits.queue_weight = 1 << later.u32(14..19);
     }
+    // These sectors always recover, even after days, and the model expects their messages then.
+    limits.sector_recovery_ms = i64::MAX;
     if later.u32(..3) == 0 {
         limits.replay_bytes = later.u64(1..20_000);
     }

@@ -399,8 +399,10 @@ fn retention_continues_beside_a_job_in_a_bad_sector() {
     let subject = Subject::new();
     subject.spoil_sector(3);
     consume(&subject.cursor(CursorOptions::new())).unwrap();
-    known_fault("unreadable-job-stops-retention", subject.expires());
-    assert!(subject.drain(10) && subject.expires());
+    assert!(!subject.expires(), "the sector may still recover");
+    subject.probe_after(HOUR_MS / 2);
+    assert!(subject.store.clean(None).unwrap().is_empty());
+    assert!(subject.expires());
 }
 
 #[test]

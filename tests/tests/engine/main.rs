@@ -10,6 +10,7 @@ mod capacity;
 mod clocks;
 mod corruption;
 mod damage;
+mod damaged_parked;
 mod delay_levels;
 mod descriptor_failures;
 mod duplicates;

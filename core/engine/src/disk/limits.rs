@@ -30,6 +30,8 @@ pub struct Limits {
     pub extra_write_bytes: u64,
     /// Fitting the files of the queues to a capacity counts each of their bytes this many times.
     pub queue_weight: u64,
+    /// A sector that has failed all examinations for so long is not expected to recover.
+    pub sector_recovery_ms: i64,
 }
 
 impl Limits {
@@ -56,5 +58,6 @@ impl Limits {
         throttle_weight: 1,
         extra_write_bytes: 0,
         queue_weight: 1,
+        sector_recovery_ms: 3_600_000,
     };
 }

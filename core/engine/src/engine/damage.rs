@@ -52,9 +52,9 @@ fn review(engine: &Engine, effort: Effort) {
 pub(crate) fn examine_due(engine: &Engine, positions: &Range<Position>, effort: Effort) {
     let log = &engine.log;
     let began_ms = engine.clock.steady_ms();
-    let mut took_ms = 0;
+    let mut took_ms = None;
     match examine_with(log, positions, effort, &mut |_| {}) {
-        Ok(_) => took_ms = engine.clock.steady_ms() - began_ms,
+        Ok(_) => took_ms = Some(engine.clock.steady_ms() - began_ms),
         Err(error) if error.kind() == ErrorKind::Unresponsive => {
             log.damage.defer(positions);
             engine.notifiers.scrub.notify_always();
@@ -62,6 +62,12 @@ pub(crate) fn examine_due(engine: &Engine, positions: &Range<Position>, effort: 
         Err(error) => log::debug!("cannot examine the records at {}: {error}", positions.start),
     }
     log.damage.postpone(positions, engine.clock.steady_ms(), took_ms);
+}
+
+/// Returns true if `position` is damaged, and is not expected to become readable by itself.
+#[must_use]
+pub fn is_lasting_damage(engine: &Engine, position: Position) -> bool {
+    engine.log.damage.is_lasting(position, engine.disk.limits().sector_recovery_ms)
 }
 
 /// Reads the file once. A read-only store follows it, and leaves its examination to the writer:
@@ -127,7 +133,7 @@ pub fn report_damage(engine: &Engine, directory: u64) -> Vec<Damaged> {
     report
 }
 
-fn has_root(engine: &Engine) -> bool {
+pub(super) fn has_root(engine: &Engine) -> bool {
     engine.directories.drives().root_failure().is_none()
 }
 

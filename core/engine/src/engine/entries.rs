@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::disk::is_device_error;
 use crate::engine::Engine;
+use crate::engine::damage::has_root;
 use crate::error::{ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill_end};
 use crate::index::key_index::KeyKind;
@@ -123,7 +124,7 @@ pub(crate) fn is_damaged(engine: &Engine, name: &EntryName) -> bool {
         return false;
     }
     match slot(&queue, name.offset) {
-        Err(error) => is_device_error(&error),
+        Err(error) => is_device_error(&error) && has_root(engine),
         Ok(Slot::Absent) => false,
         Ok(Slot::Invalid) => true,
         Ok(Slot::Entry(entry)) => {
@@ -139,17 +140,18 @@ pub(crate) fn is_damaged(engine: &Engine, name: &EntryName) -> bool {
 /// Confirms or forgets the entries at which reads have failed.
 pub(crate) fn review_entries(engine: &Engine) {
     let damage = &engine.log.damage;
+    let now_ms = engine.clock.steady_ms();
     for (name, state) in damage.with_scrub(|scrub| scrub.entries.clone()) {
-        // The scrub checks the others, with pauses: they may be in a bad sector.
-        if state != EntryState::Suspected && !engine.options.read_only {
+        // The scrub sets these pauses, because the entry may be in a bad sector.
+        if matches!(state, EntryState::Damaged { due_ms } if now_ms < due_ms) {
             continue;
         }
-        if is_damaged(engine, &name) {
+        if !is_damaged(engine, &name) {
+            damage.with_scrub(|scrub| scrub.entries.remove(&name));
+        } else if state == EntryState::Suspected {
             let state = EntryState::Damaged { due_ms: i64::MIN };
             damage.with_scrub(|scrub| scrub.entries.insert(name, state));
             engine.notifiers.scrub.notify_always();
-        } else {
-            damage.with_scrub(|scrub| scrub.entries.remove(&name));
         }
     }
 }

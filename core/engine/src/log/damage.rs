@@ -61,6 +61,14 @@ struct Listed {
     pause_ms: i64,
     /// A read with `on_damage=skip` has reported it.
     is_announced: bool,
+    /// The steady times of the first and of the last examination that has found it.
+    found_ms: Option<Range<i64>>,
+}
+
+impl Listed {
+    fn new(range: DamagedRange, due_ms: Option<i64>) -> Self {
+        Self { range, due_ms, pause_ms: 0, is_announced: false, found_ms: None }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -153,6 +161,14 @@ impl DamageList {
         self.state.lock().find(position).map(|listed| listed.range.clone())
     }
 
+    /// Returns true if `position` is corrupt, or has been unreadable for `time_ms`.
+    pub(crate) fn is_lasting(&self, position: Position, time_ms: i64) -> bool {
+        let mut state = self.state.lock();
+        let Some(listed) = state.find(position) else { return false };
+        let found_ms = listed.found_ms.clone().unwrap_or_default();
+        listed.range.cause == DamageCause::Corrupt || found_ms.end - found_ms.start >= time_ms
+    }
+
     /// Returns true if [`DamageList::announce`] was called for the range at `position`.
     pub(crate) fn is_announced(&self, position: Position) -> bool {
         self.state.lock().find(position).is_some_and(|listed| listed.is_announced)
@@ -172,14 +188,18 @@ impl DamageList {
         state.suspected.first().or(due.map(|listed| &listed.range.positions)).cloned()
     }
 
-    /// Ends the examination of `positions`, whether or not it had a result.
-    pub(crate) fn postpone(&self, positions: &Range<Position>, now_ms: i64, took_ms: i64) {
+    /// Ends the examination of `positions`. `took_ms` is its duration, if it had a result.
+    pub(crate) fn postpone(&self, positions: &Range<Position>, now_ms: i64, took_ms: Option<i64>) {
+        let rest_ms = REST_FACTOR * took_ms.unwrap_or(0);
         let mut state = self.state.lock();
         state.suspected.retain(|suspected| suspected != positions);
         for listed in &mut state.listed {
             if overlap(&listed.range.positions, positions) {
                 listed.pause_ms = (2 * listed.pause_ms).clamp(FIRST_PAUSE_MS, MAX_PAUSE_MS);
-                listed.due_ms = Some(now_ms + listed.pause_ms.max(REST_FACTOR * took_ms));
+                listed.due_ms = Some(now_ms + listed.pause_ms.max(rest_ms));
+                if took_ms.is_some() {
+                    listed.found_ms.get_or_insert(now_ms..now_ms).end = now_ms;
+                }
             }
         }
     }
@@ -213,8 +233,7 @@ impl DamageList {
             new.extend(rest.map(|positions| DamagedRange { positions, cause }));
         }
         for range in new.into_iter().filter(|range| !range.positions.is_empty()) {
-            let due_ms = Some(i64::MIN);
-            state.listed.push(Listed { range, due_ms, pause_ms, is_announced: false });
+            state.listed.push(Listed { pause_ms, ..Listed::new(range, Some(i64::MIN)) });
         }
         state.sort_and_limit(segment_len);
         if is_changed {
@@ -255,7 +274,7 @@ impl DamageList {
                 && !state.listed.iter().any(|listed| overlap(&listed.range.positions, positions))
         });
         for range in ranges {
-            state.listed.push(Listed { range, due_ms, pause_ms: 0, is_announced: false });
+            state.listed.push(Listed::new(range, due_ms));
         }
         state.sort_and_limit(segment_len);
     }

@@ -104,6 +104,19 @@ pub(crate) fn examine_with(
     Ok(examined.end)
 }
 
+/// Like [`examine_with`], but returns the damage instead of listing it. It uses no index, so its
+/// caller may be building one. Requires: a record begins at the start of `positions`.
+pub(super) fn read_around(
+    log: &Log,
+    positions: &Range<Position>,
+    visit: &mut dyn FnMut(&MessageView<'_>),
+) -> Result<(Position, Vec<DamagedRange>)> {
+    let mut examiner = Examiner::at(log, positions.start, Effort::Patient)?;
+    examiner.part.start = positions.start - examiner.base;
+    let (examined, found) = examiner.run(positions, visit)?;
+    Ok((examined.end, found))
+}
+
 /// Returns the store time of the first record that the opening has found, if that can be read.
 pub(crate) fn first_store_ms(log: &Log) -> Option<i64> {
     let snapshot = log.snapshot();
@@ -208,15 +221,17 @@ impl Examiner {
                 && self.is_readable(at..at + size)?
                 && let Some(view) = self.record(at..at + size)?
             {
-                if !view.has_record_checksum()
-                    && witness.as_ref().is_some_and(|witness| witness.contradicts(&view))
-                {
-                    let positions = view.position()..view.position() + size;
-                    found.push(DamagedRange { positions, cause: DamageCause::Corrupt });
-                } else if positions.contains(&view.position()) {
+                let record = view.position()..view.position() + size;
+                let is_contradicted = !view.has_record_checksum()
+                    && witness.as_ref().is_some_and(|witness| witness.contradicts(&view));
+                if !is_contradicted && positions.contains(&record.start) {
                     visit(&view);
                 }
                 at += size;
+                // The bytes that have destroyed the next record may have erased a checksum too.
+                if is_contradicted || view.has_open_end() && self.is_overwritten(at)? {
+                    found.push(DamagedRange { positions: record, cause: DamageCause::Corrupt });
+                }
                 continue;
             }
             let next = self.first_boundary(at + 1..self.part.end)?.unwrap_or(self.part.end);
@@ -266,6 +281,15 @@ impl Examiner {
             }
         }
         Ok(None)
+    }
+
+    /// Returns true if there is text where a size and a magic number should be.
+    fn is_overwritten(&mut self, at: u64) -> Result<bool> {
+        if at + PADDING_BYTES > self.part.end {
+            return Ok(false);
+        }
+        let start = self.bytes(at..at + PADDING_BYTES)?;
+        Ok(start.is_ascii() && !start.contains(&0))
     }
 
     fn has_padding(&mut self, at: u64) -> Result<bool> {

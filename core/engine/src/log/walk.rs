@@ -1,11 +1,15 @@
 //! Walks over visible records in chunks, while other threads append.
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::disk::is_device_error;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentList;
+use crate::log::damage::{DamageCause, DamagedRange};
+use crate::log::examine::read_around;
 use crate::log::recover::search;
 use crate::log::{Log, LogReader, Scan};
 use crate::record::{Content, MessageView, PADDING_BYTES, classify_structure, is_padding};
@@ -57,8 +61,9 @@ impl Log {
         Err(corrupt_at(&reader, position))
     }
 
-    /// Calls `visit` for each record that begins in `range`. Skips corrupt, offline and deleted
-    /// ranges, and returns the errors that describe them.
+    /// Calls `visit` for each record that begins in `range`. Skips deleted, corrupt and offline
+    /// ranges, and returns the errors that describe them. Records in bad sectors count as offline,
+    /// because they may become readable again.
     pub fn walk(
         &self,
         range: Range<Position>,
@@ -72,16 +77,22 @@ impl Log {
                     visit(view);
                 }
             });
-            match walked {
-                Ok(chunk) => position = chunk.end,
-                Err(error) => match self.resume_after(position, &error)? {
-                    Some(next) => {
-                        position = next;
-                        skipped.push(error);
-                    }
-                    None => return Err(error),
-                },
-            }
+            let error = match walked {
+                Ok(chunk) => {
+                    position = chunk.end;
+                    continue;
+                }
+                Err(error) => error,
+            };
+            let rest = position..range.end;
+            position = match self.resume_after(position, &error) {
+                Ok(Some(next)) => {
+                    skipped.push(error);
+                    next
+                }
+                Ok(None) => pass_bad_sectors(self, rest, error, visit, &mut skipped)?,
+                Err(error) => pass_bad_sectors(self, rest, error, visit, &mut skipped)?,
+            };
         }
         Ok(skipped)
     }
@@ -119,6 +130,41 @@ impl Log {
         let chunks: Vec<_> = starts.map(|start| start..end.min(start + CHUNK_BYTES)).collect();
         Ok(search(segment, &chunks)?.unwrap_or(position + left))
     }
+}
+
+/// Visits the readable records in the first chunk of `range`, and returns the end of that chunk.
+///
+/// # Errors
+/// The `error` of reading the whole chunk, unless it is about single sectors.
+#[cold]
+fn pass_bad_sectors(
+    log: &Log,
+    range: Range<Position>,
+    error: Error,
+    visit: &mut dyn FnMut(&MessageView<'_>),
+    skipped: &mut Vec<Error>,
+) -> Result<Position> {
+    if !is_device_error(&error) {
+        return Err(error);
+    }
+    let chunk = range.start..range.end.min(range.start + CHUNK_BYTES);
+    let (end, found) = match read_around(log, &chunk, visit) {
+        Ok((end, found)) if end > chunk.start => (end, found),
+        _ => return Err(error),
+    };
+    for DamagedRange { positions, cause } in found {
+        skipped.push(match cause {
+            DamageCause::Corrupt => corrupt_at(&log.reader(), positions.start),
+            DamageCause::Unreadable => {
+                Error::new(ErrorKind::Offline, "the disk cannot read a sector")
+                    .at(error.path().unwrap_or(Path::new("")))
+                    .with_offset(positions.start.get())
+                    .with_range(positions.start.get()..positions.end.get())
+            }
+        });
+        log.damage.suspect(positions);
+    }
+    Ok(end)
 }
 
 /// Visits records up to the first byte that does not belong to a whole one.

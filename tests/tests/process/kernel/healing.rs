@@ -7,13 +7,16 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use spanlog::embedding::{Assignment, NodeRole};
+use spanlog::report::{Replication, ReplicationState};
 use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::rounds::seeds;
 
+const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 const SECTOR_BYTES: u64 = 4096;
 const SEGMENT_BYTES: u64 = 256 << 10;
 
@@ -99,28 +102,29 @@ fn scrub(store: &Store) -> Vec<Range<u64>> {
     damaged.map(|one| one.range.start.get()..one.range.end.get()).collect()
 }
 
-#[test]
-fn one_scrub_finds_a_hundred_faults_on_twelve_disks_and_a_backup_heals_them() {
-    let top = tempfile::tempdir().unwrap();
-    let Some(mounts) = mounted("healing", mount_all(top.path())) else { return };
-    let (disks, medium) = &mounts;
+fn options_with(disks: &[Mount]) -> Options {
     let mut options = Options::new().segment_size(SEGMENT_BYTES);
     for disk in disks {
         options = options.directory(disk.dir().join("log"));
     }
-    let store = Store::open(top.path().join("root"), options.clone()).unwrap();
+    options
+}
+
+/// Appends the messages that get damaged, and returns their positions.
+fn fill(store: &Store) -> Vec<Range<u64>> {
     let mut records = Vec::new();
     while store.watermarks().unwrap().appended.get() <= OLD_BYTES {
         let receipt = store.append(&Message::new("old", 0, &body(records.len() as u64))).unwrap();
         records.push(receipt.position.get()..receipt.end.get());
     }
     store.flush().unwrap();
-    let backup = top.path().join("backup");
-    store.backup(&backup).unwrap();
+    records
+}
 
-    let appended = thread::scope(|scope| {
+/// Runs `work` beside appends that must not fail, and returns their number.
+fn under_load(store: &Store, work: impl FnOnce()) -> u64 {
+    thread::scope(|scope| {
         let (running, ended) = channel::<()>();
-        let store = &store;
         let load = scope.spawn(move || {
             let mut count = 0;
             while ended.recv_timeout(Duration::from_millis(5)) == Err(RecvTimeoutError::Timeout) {
@@ -129,22 +133,85 @@ fn one_scrub_finds_a_hundred_faults_on_twelve_disks_and_a_backup_heals_them() {
             }
             count
         });
-        let hits = damage(store, disks, medium);
-        assert_eq!(touched(&records, &scrub(store)), touched(&records, &hits));
-        store.restore(&backup).unwrap();
-        assert_eq!(scrub(store), []);
+        work();
         drop(running);
         load.join().unwrap()
-    });
+    })
+}
 
-    store.close().unwrap();
-    fs::remove_dir_all(backup).unwrap();
+/// Reads the messages of a closed store from its devices.
+fn check(root: &Path, disks: &[Mount], options: Options, old: usize, new: u64) {
     disks.iter().for_each(Mount::mount_again);
-    let store = Store::open(top.path().join("root"), options).unwrap();
-    assert_eq!(store.bounds("new", 0).unwrap().unwrap().max.get(), appended);
-    for number in 0..records.len() as u64 {
+    let store = Store::open(root, options).unwrap();
+    assert_eq!(store.bounds("new", 0).unwrap().unwrap().max.get(), new);
+    for number in 0..old as u64 {
         let one = ReadLimits::new().max_messages(1);
         let batch = store.read("old", 0, QueueOffset::new(number), one).unwrap();
         assert!(batch.get(0).unwrap().decode_verified().unwrap().stored_body() == body(number));
     }
+}
+
+#[test]
+fn one_scrub_finds_a_hundred_faults_on_twelve_disks_and_a_backup_heals_them() {
+    let top = tempfile::tempdir().unwrap();
+    let Some(mounts) = mounted("healing", mount_all(top.path())) else { return };
+    let (disks, medium) = &mounts;
+    let store = Store::open(top.path().join("root"), options_with(disks)).unwrap();
+    let records = fill(&store);
+    let backup = top.path().join("backup");
+    store.backup(&backup).unwrap();
+    let appended = under_load(&store, || {
+        let hits = damage(&store, disks, medium);
+        assert_eq!(touched(&records, &scrub(&store)), touched(&records, &hits));
+        store.restore(&backup).unwrap();
+        assert_eq!(scrub(&store), []);
+    });
+    store.close().unwrap();
+    fs::remove_dir_all(backup).unwrap();
+    check(store.root(), disks, options_with(disks), records.len(), appended);
+}
+
+fn open_member(root: &Path, mut options: Options) -> Store {
+    options.set("group", "orders").unwrap();
+    options.set("min_followers", "1").unwrap();
+    options.set("peer_listen", "127.0.0.1:0").unwrap();
+    Store::open(root, options.replication_timeout(HANG_TIMEOUT).peer_timeout(HANG_TIMEOUT)).unwrap()
+}
+
+fn assign(store: &Store, role: NodeRole, peer: &Store) {
+    let incarnation = store.replication().unwrap().incarnation;
+    let peers = vec![peer.replication().unwrap().address.unwrap()];
+    store.assign(&Assignment { incarnation, group_id: 7, epoch: 1, role, peers }).unwrap();
+}
+
+fn wait_for(store: &Store, condition: impl Fn(&Replication) -> bool) {
+    let start = Instant::now();
+    while !condition(&store.replication().unwrap()) {
+        assert!(start.elapsed() < HANG_TIMEOUT, "{:?}", store.replication());
+        thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[test]
+fn a_leader_heals_a_hundred_faults_on_twelve_disks_from_its_follower() {
+    let top = tempfile::tempdir().unwrap();
+    let Some(mounts) = mounted("healing", mount_all(top.path())) else { return };
+    let (disks, medium) = &mounts;
+    let leader = open_member(&top.path().join("leader"), options_with(disks));
+    let follower = open_member(&top.path().join("follower"), options_with(&[]));
+    let in_sync = vec![follower.replication().unwrap().incarnation];
+    assign(&leader, NodeRole::Leader { in_sync }, &follower);
+    let address = leader.replication().unwrap().address.unwrap();
+    assign(&follower, NodeRole::Follower { address, name: "leader".into() }, &leader);
+    wait_for(&leader, |report| report.state == ReplicationState::Leading);
+    let records = fill(&leader);
+    let appended = under_load(&leader, || {
+        damage(&leader, disks, medium);
+        scrub(&leader);
+        wait_for(&leader, |report| report.missing_bytes == 0);
+        assert_eq!(scrub(&leader), []);
+    });
+    leader.close().unwrap();
+    follower.close().unwrap();
+    check(leader.root(), disks, Options::new().read_only(true), records.len(), appended);
 }

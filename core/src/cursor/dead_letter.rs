@@ -6,6 +6,7 @@ use std::mem;
 use spanlog_engine::base::counters::count;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::log::confirm_damage;
 use spanlog_engine::read::{ReadLimits, location_of};
 use spanlog_engine::record::{offset_id, property};
 
@@ -64,6 +65,15 @@ impl Attempts {
     }
 }
 
+/// What writing a dead letter has found in the place of its job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Original {
+    Copied,
+    /// Its letter cannot be sent back, so the job itself returns if it is healed.
+    Damaged,
+    Missing,
+}
+
 impl Member {
     pub fn dead_letter(&self, lease: Lease, reason: Option<&str>) -> Result<()> {
         let _moving = self.entry.moving.lock();
@@ -80,7 +90,7 @@ impl Member {
         let Some(attempts) = attempts else { return Ok(()) };
         let reason = reason.and_then(clean_reason);
         match self.copy_dead_letter(lease, attempts, reason.as_deref()) {
-            Ok(_) => self.finish_dead(lease),
+            Ok(job) => self.finish_dead(lease, job),
             Err(error) if matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge) => {
                 self.leave_unwritten(lease, reason)
             }
@@ -219,8 +229,8 @@ impl Member {
     fn move_message(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<()> {
         let end = self.next_letter();
         match self.copy_dead_letter(lease, attempts, reason) {
-            Ok(true) => self.finish_dead(lease),
-            Ok(false) => self.finish_missing(lease),
+            Ok(Original::Missing) => self.finish_missing(lease),
+            Ok(job) => self.finish_dead(lease, job),
             Err(error) => {
                 let is_appended = self.next_letter() > end;
                 self.entry.state().has_unconfirmed_letter |= is_appended;
@@ -235,8 +245,11 @@ impl Member {
         queue.map_or(0, |queue| queue.next())
     }
 
-    fn finish_dead(&self, lease: Lease) -> Result<()> {
+    fn finish_dead(&self, lease: Lease, job: Original) -> Result<()> {
         self.change_leased(lease, &|progress, _| {
+            if job == Original::Damaged {
+                progress.remember_lost(lease.offset.get()..lease.offset.get() + 1);
+            }
             progress.finish(lease);
             Ok(())
         })
@@ -256,13 +269,17 @@ impl Member {
         })
     }
 
-    /// Returns false if the record of the job is missing.
-    fn copy_dead_letter(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<bool> {
+    fn copy_dead_letter(
+        &self,
+        lease: Lease,
+        attempts: u32,
+        reason: Option<&str>,
+    ) -> Result<Original> {
         let Lease { queue, offset, .. } = lease;
         let one = ReadLimits::new().max_messages(1);
         let batch = self.entry.view(&self.engine).read(queue, offset, one)?;
         let Some(stored) = batch.get(0).filter(|stored| stored.queue_offset() == offset) else {
-            return Ok(false);
+            return Ok(Original::Missing);
         };
         let view = stored.decode()?;
         let topic = dead_letter_topic(self.name());
@@ -273,8 +290,12 @@ impl Member {
         let origin = origin.filter(|(name, _)| view.property(name).is_none());
         let mut kept: Vec<_> =
             view.stored_properties().filter(|(name, _)| !REPLACED.contains(name)).collect();
+        let mut job = Original::Copied;
         if view.verify().is_err() {
             kept.push((CORRUPT, "true"));
+            if confirm_damage(self.engine.log(), location_of(&stored)).is_some() {
+                job = Original::Damaged;
+            }
         }
         let essential = [(SOURCE, &*source), (ATTEMPTS, &*attempts)];
         let added = essential.into_iter().chain(reason.map(|text| (REASON, text))).chain(origin);
@@ -302,6 +323,6 @@ impl Member {
         }
         outcome?;
         count(&self.cursors.counters.dead_letters, 1);
-        Ok(true)
+        Ok(job)
     }
 }

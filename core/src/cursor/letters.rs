@@ -8,14 +8,15 @@ use std::ops::Range;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::crc::checksum;
-use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::engine::damage::damaged_position;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::TagFilter;
-use spanlog_engine::read::{Batch, ReadLimits, read_where};
+use spanlog_engine::read::{Batch, MOVED_TOPIC, ReadLimits, read_where};
 use spanlog_engine::record::{Message, MessageView, property, reconsume_times_of};
 
-use crate::cursor::moved::read_unlocked;
+use crate::cursor::moved::{Place, read_unlocked};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::state::CursorState;
 
@@ -117,15 +118,30 @@ pub fn read_letters(
     Ok(Some(batch))
 }
 
-/// Calls `append` with the job of `queue` that a dead letter contains. Returns false for a corrupt
-/// one.
+/// Returns the position of the letter at `offset`, if damage explains the `error` of reading it.
+pub fn damaged_letter(
+    engine: &Engine,
+    name: &str,
+    state: &Mutex<CursorState>,
+    offset: u64,
+    error: &Error,
+) -> Option<Position> {
+    let place = state.lock().moved_letters.place(offset);
+    match place {
+        Place::Copy(copy) => damaged_position(engine, (MOVED_TOPIC, 0), copy, error),
+        _ => damaged_position(engine, (&dead_letter_topic(name), 0), offset, error),
+    }
+}
+
+/// Calls `append` with the job of `queue` that a dead letter contains. Returns false if that job
+/// was corrupt. Requires: the letter is verified.
 pub fn send_back(
     letter: &MessageView<'_>,
     queue: u32,
     (topic, name): (&str, &str),
     append: impl Fn(&Message<'_>) -> Result<()>,
 ) -> Result<bool> {
-    if letter.verify().is_err() || letter.property(CORRUPT).is_some() {
+    if letter.property(CORRUPT).is_some() {
         return Ok(false);
     }
     let recipient = format!("{topic}/{name}");
@@ -213,10 +229,19 @@ impl Letters {
         self.end = self.end.max(*dead_from);
         let end = end_of_own_letters(engine, cursor.1, &locked);
         drop(locked);
-        while self.end < end
-            && let Some(batch) = read_letters(engine, cursor, state, &mut self.end)?
-        {
-            self.offsets.extend(batch.iter().map(|letter| letter.queue_offset().get()));
+        while self.end < end {
+            match read_letters(engine, cursor, state, &mut self.end) {
+                Ok(None) => break,
+                Ok(Some(batch)) => {
+                    self.offsets.extend(batch.iter().map(|letter| letter.queue_offset().get()));
+                }
+                Err(error) => {
+                    damaged_letter(engine, cursor.1, state, self.end, &error).ok_or(error)?;
+                    // It may belong to this cursor.
+                    self.offsets.push_back(self.end);
+                    self.end += 1;
+                }
+            }
         }
         Ok(())
     }

@@ -6,9 +6,9 @@ use std::ops::Range;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{Error, Result};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_unused};
-use spanlog_engine::log::DamageCause;
+use spanlog_engine::log::{DamageCause, is_damage_at};
 use spanlog_engine::read::{
-    Batch, ReadLimits, ReadStatus, end_of_lost, end_of_offline, end_of_unreadable,
+    Batch, ReadLimits, ReadStatus, end_of_lost, end_of_offline, end_of_unreadable, location_of,
 };
 
 use crate::cursor::delivery::Delivery;
@@ -203,8 +203,15 @@ impl Member {
             if batch.status() == ReadStatus::Removed {
                 still.add(end_of_unused(queue, read.start)?..read.end);
             }
-            let found = batch.iter().map(|stored| stored.queue_offset().get());
-            found.filter(|offset| read.contains(offset)).for_each(|at| progress.requeue(at));
+            for stored in batch.iter().filter(|one| read.contains(&one.queue_offset().get())) {
+                let at = stored.queue_offset().get();
+                match stored.decode_verified() {
+                    Err(error) if is_damage_at(self.engine.log(), location_of(&stored), &error) => {
+                        still.add(at..at + 1);
+                    }
+                    _ => progress.requeue(at),
+                }
+            }
             offsets.start = read.end;
         }
         Ok(())

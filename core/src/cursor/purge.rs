@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::engine::damage::is_given_up;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::check_backfilled;
 use spanlog_engine::read::{Batch, location_of};
@@ -14,7 +15,9 @@ use crate::cursor::dead_letter::{Attempts, MAX_BATCHES};
 use crate::cursor::entry::Entry;
 use crate::cursor::jobs::JobState;
 use crate::cursor::lease::Lease;
-use crate::cursor::letters::{end_of_own_letters, read_letters, send_back, source_queue};
+use crate::cursor::letters::{
+    damaged_letter, end_of_own_letters, read_letters, send_back, source_queue,
+};
 use crate::cursor::member::Member;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::{Skipped, Stage};
@@ -233,8 +236,18 @@ impl Redrive<'_> {
             }
             let mut next = first;
             let state = self.entry.view(engine).state;
-            let Some(batch) = read_letters(engine, cursor, state, &mut next)? else {
-                return Ok(());
+            let batch = match read_letters(engine, cursor, state, &mut next) {
+                Ok(None) => return Ok(()),
+                Ok(Some(batch)) => batch,
+                Err(error) => {
+                    let damaged = damaged_letter(engine, cursor.1, state, first, &error);
+                    if !damaged.is_some_and(|position| is_given_up(engine, position)) {
+                        return Err(error);
+                    }
+                    log::warn!("not sending back a damaged dead letter: {error}");
+                    self.entry.set_dead_from(&mut self.entry.state(), first + 1)?;
+                    continue;
+                }
             };
             let sent_before = self.sent;
             let outcome = self.send(&batch, &mut next);
@@ -261,7 +274,7 @@ impl Redrive<'_> {
             if *next >= self.end || self.sent == self.max {
                 return Ok(());
             }
-            if let Ok(letter) = stored.decode()
+            if let Ok(letter) = stored.decode_verified()
                 && let Some(queue) = source_queue(&letter, cursor.0)
                 && send_back(&letter, queue, cursor, |job| {
                     self.appender.append(job, location_of(&stored))

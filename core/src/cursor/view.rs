@@ -9,6 +9,7 @@ use std::ops::Range;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::engine::damage::is_lasting_damage;
 use spanlog_engine::error::{Error, Result};
 use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::read::{
@@ -516,6 +517,7 @@ pub fn sum_of_restored(engine: &Engine, queue: &ConsumeQueue, lost: &[Range<u64>
                 && !entry.is_filler()
                 && !entry.is_placeholder()
                 && reader.lost_range(entry.position).is_none()
+                && !is_lasting_damage(engine, entry.position)
             {
                 sum = sum.plus(Sum { messages: 1, bytes: entry.size.into() });
             }

@@ -8,11 +8,10 @@ use rustc_hash::FxBuildHasher;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::engine::bridges::bridged_end;
-use spanlog_engine::engine::damage::is_lasting_damage;
+use spanlog_engine::engine::damage::{damaged_position, is_given_up};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{PARKED, discard, is_unreadable, private_dir};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, QueueRef, end_of_unused};
-use spanlog_engine::log::confirm_damage;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 use spanlog_engine::record::MessageView;
@@ -63,33 +62,11 @@ pub fn read_undamaged(
     }
     for &offset in offsets {
         if let Err(error) = read_parked(engine, lane, &[offset], &mut visit) {
-            damaged_position(engine, (lane, offset), &error).ok_or(error)?;
+            damaged_position(engine, queue_of(lane), offset, &error).ok_or(error)?;
             damaged.push(offset);
         }
     }
     Ok(damaged)
-}
-
-/// Returns the position of a parked record, if damage explains the `error` of reading it.
-fn damaged_position(
-    engine: &Engine,
-    (lane, offset): (u64, u64),
-    error: &Error,
-) -> Option<Position> {
-    if !matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io) {
-        return None;
-    }
-    let (topic, id) = queue_of(lane);
-    let (_, entry) = engine.queues().find(topic, id)?.next_entry(offset, offset + 1).ok()??;
-    confirm_damage(engine.log(), entry.position)?;
-    Some(entry.position)
-}
-
-/// Returns true if only a backup could bring the record at `position` back. May read it.
-pub fn is_given_up(engine: &Engine, position: Position) -> bool {
-    confirm_damage(engine.log(), position).is_some()
-        && is_lasting_damage(engine, position)
-        && !engine.log().raw().expects_repair()
 }
 
 pub fn snapshot_path(engine: &Engine) -> PathBuf {
@@ -297,7 +274,7 @@ fn visit_intact(
         {
             Ok(())
         }
-        Err(error) => match damaged_position(engine, (lane, offset), &error) {
+        Err(error) => match damaged_position(engine, queue_of(lane), offset, &error) {
             Some(position) if is_given_up(engine, position) => Ok(()),
             Some(position) if error.kind() == ErrorKind::Io => {
                 let text = format!("a parked message is in a bad sector: {error}");

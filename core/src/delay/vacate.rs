@@ -3,13 +3,14 @@
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::engine::damage::is_given_up;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::index::consume_queue::IndexEntry;
 use spanlog_engine::maintenance::cleaner::{Movable, Occupancy, Oldest};
 use spanlog_engine::record::MessageView;
 
 use crate::delay::record::{TIMER_TOPIC, parked_ms};
-use crate::delay::replay::{is_given_up, lanes, read_parked};
+use crate::delay::replay::{lanes, read_parked};
 use crate::delay::set::{HALF, TIMER, UNKNOWN_MS};
 use crate::delay::state::{ParkingState, append_delivered, append_moved};
 

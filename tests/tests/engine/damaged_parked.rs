@@ -5,6 +5,7 @@ use std::time::Duration;
 use spanlog::embedding::{Next, Task};
 use spanlog::{Message, Options, Position, Store};
 use spanlog_tests::fault_disk::Conditions;
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{self, TOPIC};
 
@@ -83,4 +84,18 @@ fn a_corrupt_message_keeps_its_segment_only_while_there_is_room() {
         append(&store, "other", Duration::ZERO);
     }
     assert_eq!(deliver_after(&machine, &store, 1000 << 24), 1);
+}
+
+#[test]
+fn a_corrupt_cancellation_still_cancels() {
+    let machine = Machine::default();
+    let store = machine.open(options().deliver(false));
+    let message = Message::new(TOPIC, 0, b"late").keys(&["key"]).delay(Duration::from_secs(9));
+    let end = store.append(&message).unwrap().end;
+    assert_eq!(store.cancel(TOPIC, "key").unwrap(), 1);
+    append(&store, "other", Duration::ZERO);
+    store.close().unwrap();
+    let store = machine.open(options());
+    machine.mem.flip(&store.segments().unwrap()[0].path, end.get() + 5, 1).unwrap();
+    known_fault("damage-undoes-a-cancellation", deliver_after(&machine, &store, HOUR_MS) == 0);
 }

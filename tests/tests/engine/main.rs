@@ -11,6 +11,7 @@ mod clocks;
 mod corruption;
 mod damage;
 mod damaged_parked;
+mod damaged_records;
 mod delay_levels;
 mod descriptor_failures;
 mod duplicates;

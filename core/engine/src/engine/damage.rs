@@ -8,9 +8,11 @@ use crate::directory::BoundedRoot;
 use crate::disk::Disk;
 use crate::engine::Engine;
 use crate::engine::entries::review_entries;
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::{DAMAGE, is_unreadable, private_dir};
-use crate::log::{DamageCause, Damaged, Effort, LogState, examine_with};
+use crate::log::{
+    DamageCause, Damaged, Effort, LogState, confirm_damage, examine_with, is_damage_at,
+};
 
 /// A review begins no examination after this time, in milliseconds. The next one continues.
 const REVIEW_MS: i64 = 500;
@@ -68,6 +70,26 @@ pub(crate) fn examine_due(engine: &Engine, positions: &Range<Position>, effort: 
 #[must_use]
 pub fn is_lasting_damage(engine: &Engine, position: Position) -> bool {
     engine.log.damage.is_lasting(position, engine.disk.limits().sector_recovery_ms)
+}
+
+/// Returns true if only a backup could bring the record at `position` back. May read it.
+#[must_use]
+pub fn is_given_up(engine: &Engine, position: Position) -> bool {
+    confirm_damage(engine.log(), position).is_some()
+        && is_lasting_damage(engine, position)
+        && !engine.log().raw().expects_repair()
+}
+
+/// Returns the position of a message, if damage explains the `error` of reading it.
+#[must_use]
+pub fn damaged_position(
+    engine: &Engine,
+    (topic, queue): (&str, u32),
+    offset: u64,
+    error: &Error,
+) -> Option<Position> {
+    let (_, entry) = engine.queues.find(topic, queue)?.next_entry(offset, offset + 1).ok()??;
+    is_damage_at(&engine.log, entry.position, error).then_some(entry.position)
 }
 
 /// Reads the file once. A read-only store follows it, and leaves its examination to the writer:

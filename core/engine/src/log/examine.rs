@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use crate::base::offsets::Position;
+use crate::disk::is_device_error;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::damage::{DamageCause, DamagedRange, Witness};
 use crate::log::sectors::{Limit, Sectors};
@@ -137,6 +138,13 @@ pub fn confirm_damage(log: &Log, position: Position) -> Option<DamagedRange> {
         examine(log, position..position + 1, &mut |_| {}).ok()?;
         log.damage.find(position)
     })
+}
+
+/// Returns true if damage explains the `error` of reading the record at `position`.
+#[must_use]
+pub fn is_damage_at(log: &Log, position: Position, error: &Error) -> bool {
+    let may_be_damage = error.kind() == ErrorKind::Corrupt || is_device_error(error);
+    may_be_damage && confirm_damage(log, position).is_some()
 }
 
 /// A walk over the records of one file that no damage stops. Plain numbers are offsets in the file.

@@ -194,7 +194,8 @@ fn walk_records(
     chunk
 }
 
-fn corrupt_at(reader: &LogReader, position: Position) -> Error {
+/// Has the record at `position` examined, and returns its error.
+pub(crate) fn corrupt_at(reader: &LogReader, position: Position) -> Error {
     reader.suspect(position);
     let path = reader.snapshot().find(position).map(|segment| segment.path().to_owned());
     Error::new(ErrorKind::Corrupt, "no valid record at this position of the log")

@@ -4,11 +4,10 @@
 use crate::base::offsets::Position;
 use crate::directory::retention::JUMP_MS;
 use crate::engine::Engine;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{ErrorKind, Result};
 use crate::index::consume_queue::ConsumeQueue;
-use crate::log::Scan;
-use crate::read::seek_time::{Boundary, offset_at};
-use crate::record::{STORE_TIME_PREFIX_BYTES, store_ms_of};
+use crate::log::{Scan, is_damage_at};
+use crate::read::seek_time::{Boundary, Passed, Trust, offset_passing, read_store_ms};
 
 /// The latest store time of the messages that have reached an age.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +41,8 @@ impl Cutoff {
         if min == max {
             return Ok((max, self.now_ms));
         }
-        let seek = |time_ms, side| offset_at(engine, queue.topic(), queue.id(), time_ms, side);
+        let name = (queue.topic(), queue.id());
+        let seek = |time_ms, side| offset_passing(engine, name, time_ms, side, Passed::Damaged);
         let mut end = seek(self.time_ms.saturating_add(1), Boundary::Lower)?.get().clamp(min, max);
         let mut young_ms = match message_from(engine, queue, end)? {
             Some((_, store_ms)) => store_ms,
@@ -116,7 +116,7 @@ impl Cutoff {
 }
 
 /// Returns the position and the store time of the first message at or after `offset`, unless there
-/// is none or it is lost.
+/// is none or it is lost or damaged.
 fn message_from(
     engine: &Engine,
     queue: &ConsumeQueue,
@@ -124,15 +124,10 @@ fn message_from(
 ) -> Result<Option<(Position, i64)>> {
     let found = queue.next_entry(offset, queue.bounds().max.get())?;
     let Some((_, entry)) = found else { return Ok(None) };
-    let mut reader = engine.log.reader();
-    let span = match reader.span(entry.position, entry.size.min(STORE_TIME_PREFIX_BYTES)) {
-        Err(error) if error.kind() == ErrorKind::Gone => return Ok(None),
-        span => span?,
-    };
-    let Some(store_ms) = store_ms_of(reader.bytes(span)) else {
-        reader.suspect(entry.position);
-        let error = Error::new(ErrorKind::Corrupt, "the record has no valid store time");
-        return Err(error.with_offset(entry.position.get()));
-    };
-    Ok(Some((entry.position, store_ms)))
+    match read_store_ms(&mut engine.log.reader(), entry, Trust::Checksum) {
+        Ok(store_ms) => Ok(Some((entry.position, store_ms))),
+        Err(error) if error.kind() == ErrorKind::Gone => Ok(None),
+        Err(error) if is_damage_at(&engine.log, entry.position, &error) => Ok(None),
+        Err(error) => Err(error),
+    }
 }

@@ -16,7 +16,7 @@ use crate::files::should_rebuild;
 use crate::index::consume_queue::Bounds;
 use crate::index::consume_queue::is_hidden;
 use crate::index::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
-use crate::log::confirm_damage;
+use crate::log::{confirm_damage, corrupt_at, is_damage_at};
 use crate::options::OnDamage;
 use crate::read::{Batch, ReadStatus};
 use crate::record::{MessageView, parse_offset_id};
@@ -297,9 +297,13 @@ impl<'a> Finder<'a> {
                 Some(position) if position >= end => {}
                 Some(position) => {
                     let expected = if self.engine.keys.is_native() { Some(hash) } else { None };
-                    if !self.check_record(position, expected)? {
-                        self.record_corruption(Err(chain.mismatch_error(position)))?;
+                    if self.check_record(position, expected)? {
+                        continue;
                     }
+                    if confirm_damage(&self.engine.log, position).is_none() {
+                        return self.record_corruption(Err(chain.mismatch_error(position)));
+                    }
+                    self.pass_damage(corrupt_at(&self.batch.reader, position))?;
                 }
             }
         }
@@ -331,12 +335,8 @@ impl<'a> Finder<'a> {
             }
             // No record can be at this position.
             Err(error) if error.kind() == ErrorKind::Invalid => return Ok(expected.is_none()),
-            // The message is stored again, as it is if its record is corrupt.
-            Err(error)
-                if self.goal == Goal::Ids
-                    && is_device_error(&error)
-                    && confirm_damage(&self.engine.log, position).is_some() =>
-            {
+            Err(error) if is_damage_at(&self.engine.log, position, &error) => {
+                self.pass_damage(error)?;
                 return Ok(true);
             }
             Err(error) => {
@@ -352,6 +352,15 @@ impl<'a> Finder<'a> {
         }
         self.batch.push(span);
         Ok(true)
+    }
+
+    /// Handles the `error` of a damaged record that has the key. Its id may be stored again.
+    fn pass_damage(&self, error: Error) -> Result<()> {
+        let is_passed = match self.goal {
+            Goal::Ids => !self.engine.log.raw().expects_repair(),
+            Goal::Messages => self.engine.options.on_damage == OnDamage::Skip,
+        };
+        if is_passed { Ok(()) } else { Err(error) }
     }
 
     /// Ignores an error if the options allow skipping what cannot be read.

@@ -9,11 +9,11 @@ use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::last_store_ms;
-use crate::index::consume_queue::{ConsumeQueue, EntryFile, IndexEntry, Queues, TimeRun, Times};
-use crate::log::LogReader;
+use crate::index::consume_queue::{ConsumeQueue, EntryFile, IndexEntry, TimeRun, Times};
+use crate::log::{LogReader, is_damage_at};
 use crate::options::OnDamage;
 use crate::read::queue::matches_entry;
-use crate::record::{STORE_TIME_PREFIX_BYTES, Stamp, store_ms_of};
+use crate::record::{MessageView, STORE_TIME_PREFIX_BYTES, Stamp, store_ms_of};
 
 /// Ranges of up to this many offsets are bisected without interpolating first.
 const BISECT_LEN: u64 = 64;
@@ -43,8 +43,32 @@ pub fn offset_at(
     time_ms: i64,
     boundary: Boundary,
 ) -> Result<QueueOffset> {
+    offset_passing(engine, (topic, queue), time_ms, boundary, Passed::Nothing)
+}
+
+/// The messages that a search ignores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Passed {
+    /// It fails if a damaged message may be the answer.
+    Nothing,
+    Damaged,
+    /// All that cannot be read, as `on_damage=skip` demands.
+    Unreadable,
+}
+
+/// Like [`offset_at`], among the messages that are not `passed`.
+pub(super) fn offset_passing(
+    engine: &Engine,
+    queue: (&str, u32),
+    time_ms: i64,
+    boundary: Boundary,
+    mut passed: Passed,
+) -> Result<QueueOffset> {
+    if engine.options.on_damage == OnDamage::Skip {
+        passed = Passed::Unreadable;
+    }
     loop {
-        match seek(engine, topic, queue, time_ms, boundary) {
+        match seek(engine, queue, time_ms, boundary, passed) {
             // Retention deleted index entries in the meantime: the queue starts later now.
             Err(error) if error.kind() == ErrorKind::Gone => {}
             found => return found,
@@ -72,10 +96,10 @@ pub fn position_before(engine: &Engine, time_ms: i64) -> Position {
 
 fn seek(
     engine: &Engine,
-    topic: &str,
-    queue: u32,
+    (topic, queue): (&str, u32),
     time_ms: i64,
     boundary: Boundary,
+    passed: Passed,
 ) -> Result<QueueOffset> {
     let Some(queue) = &engine.queues.find(topic, queue) else {
         return Ok(QueueOffset::ZERO);
@@ -83,13 +107,15 @@ fn seek(
     let indexed = engine.index_queue(queue, u64::MAX);
     let bounds = queue.bounds();
     let mut seeker = Seeker {
-        queues: &engine.queues,
+        engine,
         queue,
         file: None,
         // Created after the queue was looked up, so that it covers all its records.
         reader: engine.log.reader(),
         times: engine.queues.times().saved(),
-        skips_corrupt: engine.options.on_damage == OnDamage::Skip,
+        passed,
+        trust: Trust::Header,
+        has_met_damage: false,
         min: bounds.min.get(),
         max: bounds.max.get(),
     };
@@ -109,15 +135,24 @@ fn seek(
     Ok(QueueOffset::new(found))
 }
 
+/// What is read for the time of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trust {
+    Header,
+    Checksum,
+}
+
 /// A search by store time.
 struct Seeker<'a> {
-    queues: &'a Queues,
+    engine: &'a Engine,
     queue: &'a ConsumeQueue,
     /// The file from which the last index entry was read.
     file: Option<EntryFile>,
     reader: LogReader,
     times: Times,
-    skips_corrupt: bool,
+    passed: Passed,
+    trust: Trust,
+    has_met_damage: bool,
     min: u64,
     max: u64,
 }
@@ -204,12 +239,27 @@ impl Seeker<'_> {
 
     /// Returns the first offset at which the latest store time so far, in the whole log, reaches
     /// `time_ms`. Within a run, this is the latest time up to its end.
-    ///
+    fn first_reached(&mut self, time_ms: i64) -> Result<u64> {
+        let mut at = self.search(time_ms)?;
+        // A search that a corrupt time has misled ends next to that time.
+        self.trust = Trust::Checksum;
+        if self.high_ms(at)? < time_ms || at > self.min && self.high_ms(at - 1)? >= time_ms {
+            at = self.search(time_ms)?;
+        }
+        if self.has_met_damage {
+            // This fails if a damaged message may be the answer.
+            self.next_message(at)?;
+        } else {
+            self.trust = Trust::Header;
+        }
+        Ok(at)
+    }
+
     /// Reading a record's time costs a cache miss, but an index entry contains the position. So the
     /// search starts between the positions that are known to surround the time.
-    fn first_reached(&mut self, time_ms: i64) -> Result<u64> {
+    fn search(&mut self, time_ms: i64) -> Result<u64> {
         let mut range = self.min..self.max;
-        let (before, reached) = self.queues.times().around(time_ms);
+        let (before, reached) = self.engine.queues.times().around(time_ms);
         if let Some(position) = reached {
             range.end = self.first(range.clone(), position.get().cast_signed(), Self::position)?;
             if len(&range) > 0 {
@@ -296,25 +346,39 @@ impl Seeker<'_> {
 
     /// Returns the latest store time so far at an offset, or `i64::MAX` after the last message.
     fn high_ms(&mut self, at: u64) -> Result<i64> {
-        let Some(seen) = self.next_message(at)? else { return Ok(i64::MAX) };
+        let passed = self.passed.max(Passed::Damaged);
+        let Some(seen) = self.next_passing(at, passed)? else { return Ok(i64::MAX) };
         let run = self.times.run_at(Position::new(seen.position));
         Ok(run.map_or(seen.store_ms, |run| run.high_ms))
     }
 
     /// Returns the first message at or after `offset`.
-    fn next_message(&mut self, mut offset: u64) -> Result<Option<Stamp>> {
+    fn next_message(&mut self, offset: u64) -> Result<Option<Stamp>> {
+        self.next_passing(offset, self.passed)
+    }
+
+    fn next_passing(&mut self, mut offset: u64, passed: Passed) -> Result<Option<Stamp>> {
         while let Some((at, entry)) = self.next_entry(offset)? {
-            match self.store_ms(entry) {
+            offset = at + 1;
+            let error = match read_store_ms(&mut self.reader, entry, self.trust) {
                 Ok(store_ms) => {
                     let position = entry.position.get();
                     return Ok(Some(Stamp { position, queue_offset: at, store_ms }));
                 }
                 // Deleted in the meantime.
-                Err(error) if error.kind() == ErrorKind::Gone => offset = at + 1,
+                Err(error) if error.kind() == ErrorKind::Gone => continue,
+                Err(error) => error,
+            };
+            let is_passed = match passed {
+                Passed::Nothing => false,
+                Passed::Damaged => is_damage_at(&self.engine.log, entry.position, &error),
                 // A lack of resources in this process does not mean that the message is corrupt.
-                Err(error) if self.skips_corrupt && !is_out_of_resources(&error) => offset = at + 1,
-                Err(error) => return Err(error),
+                Passed::Unreadable => !is_out_of_resources(&error),
+            };
+            if !is_passed {
+                return Err(error);
             }
+            self.has_met_damage = true;
         }
         Ok(None)
     }
@@ -328,21 +392,32 @@ impl Seeker<'_> {
         }
         self.queue.next_entry(offset, self.max)
     }
+}
 
-    fn store_ms(&mut self, entry: IndexEntry) -> Result<i64> {
-        let span = match self.reader.span(entry.position, entry.size.min(STORE_TIME_PREFIX_BYTES)) {
-            Err(error) if error.kind() == ErrorKind::Invalid => return Err(mismatch(entry)),
-            span => span?,
-        };
-        let record = self.reader.bytes(span);
-        match store_ms_of(record) {
-            Some(store_ms) if matches_entry(record, entry) => Ok(store_ms),
-            _ => {
-                self.reader.suspect(entry.position);
-                Err(mismatch(entry).at(self.reader.segment(span).path()))
-            }
+/// Returns the store time of the record of an entry.
+pub(super) fn read_store_ms(
+    reader: &mut LogReader,
+    entry: IndexEntry,
+    trust: Trust,
+) -> Result<i64> {
+    let span = match reader.span(entry.position, entry.size.min(STORE_TIME_PREFIX_BYTES)) {
+        Err(error) if error.kind() == ErrorKind::Invalid => return Err(mismatch(entry)),
+        span => span?,
+    };
+    let header = reader.bytes(span);
+    let Some(store_ms) = store_ms_of(header).filter(|_| matches_entry(header, entry)) else {
+        reader.suspect(entry.position);
+        return Err(mismatch(entry).at(reader.segment(span).path()));
+    };
+    if trust == Trust::Checksum {
+        let span = reader.span(entry.position, entry.size)?;
+        if !MessageView::parse(reader.bytes(span)).is_ok_and(|view| view.has_sound_header()) {
+            reader.suspect(entry.position);
+            let error = Error::new(ErrorKind::Corrupt, "the store time may be corrupt");
+            return Err(error.at(reader.segment(span).path()).with_offset(entry.position.get()));
         }
     }
+    Ok(store_ms)
 }
 
 fn mismatch(entry: IndexEntry) -> Error {

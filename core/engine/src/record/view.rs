@@ -409,6 +409,11 @@ impl<'a> MessageView<'a> {
         has_record_checksum(self.properties)
     }
 
+    /// Returns true unless the checksums show damage outside the body.
+    pub(crate) fn has_sound_header(&self) -> bool {
+        matches!(self.verify(), Ok(()) | Err(Damage::BodyChecksum))
+    }
+
     /// Returns true if no separator follows the last property. Either RocketMQ 4.9.1 to 5.1 has
     /// written the record, or its end was overwritten.
     pub(crate) fn has_open_end(&self) -> bool {

@@ -38,11 +38,11 @@ impl RecordBuffer {
         }
     }
 
-    /// Returns the first record of `map`, if it can be parsed. Checksums are not verified.
+    /// Returns the first record of `map`, unless its header may be corrupt.
     pub(crate) fn first(&mut self, map: &Map) -> Result<Option<MessageView<'_>>> {
         match self.read_record(map, 0..map.len_bytes())? {
             Some(_) => Ok(None),
-            None => Ok(MessageView::parse(&self.bytes).ok()),
+            None => Ok(MessageView::parse(&self.bytes).ok().filter(MessageView::has_sound_header)),
         }
     }
 

@@ -101,6 +101,8 @@ pub fn check_recovery(world: &mut World) -> Checked {
 fn check_disks_recover(world: &mut World) -> Checked {
     world.wait(60_000);
     world.owner().run(Task::Probe)?;
+    // It repairs the indexes.
+    world.owner().run(Task::Scrub)?;
     // No probe waits for the trial of a slow disk.
     world.scheduler.run_ready();
     let offline = world.owner().disks()?.into_iter().find(|disk| disk.offline.is_some());

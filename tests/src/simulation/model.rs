@@ -504,18 +504,16 @@ impl Model {
         model
     }
 
-    /// Continues with a copy of the store, in which everything is durable and has a new position.
+    /// Continues with a copy of the store, in which everything is durable.
     /// `next` has the lowest offset that each queue may assign.
     pub fn adopt(&mut self, view: &View, next: &[u64]) {
         for (number, message) in self.messages.iter_mut().enumerate() {
-            let is_hidden = view.hidden.contains(&number);
-            let state = if is_hidden { State::Absent } else { view.messages[number] };
             // The copy's cursor may have passed messages that the original had deleted.
             let is_open = message.ack == Ack::No && message.place(self.start).is_some();
             message.ack = if is_open { Ack::No } else { Ack::Maybe };
             message.is_moved = false;
             message.span = 0..view.end;
-            message.settle(state);
+            message.settle(view.messages[number]);
         }
         self.offsets.iter_mut().for_each(BTreeMap::clear);
         for (queue, &end) in next.iter().enumerate().filter(|(_, end)| **end > 0) {

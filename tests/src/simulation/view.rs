@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use spanlog::read::{Bounds, ReadStatus};
-use spanlog::{ReadLimits, Store, Stored};
+use spanlog::{ErrorKind, ReadLimits, Store, Stored};
 
 use super::Guarantee::{Answers, Offsets, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
@@ -119,6 +119,19 @@ impl View {
             ensure!(Parked, number < self.messages.len(), "{parked:?} was never sent");
             self.set(model, number, State::Parked)?;
             self.parked.insert(number, parked.position.get());
+        }
+        let mut pairs = model.messages.iter().zip(&self.messages);
+        if pairs.any(|(sent, seen)| sent.allowed.contains(&State::Parked) && *seen == State::Absent)
+        {
+            // The lists omit damaged messages, but a view must be complete or fail.
+            for topic in ["rmq_sys_wheel_timer", "RMQ_SYS_TRANS_HALF_TOPIC"] {
+                if let Err(Stop::Failed(error)) =
+                    visit(store, topic, 0, |stored| Ok(stored.decode().map(drop)?))
+                    && matches!(error.kind(), ErrorKind::Io | ErrorKind::Corrupt)
+                {
+                    return Err(error.into());
+                }
+            }
         }
         Ok(())
     }

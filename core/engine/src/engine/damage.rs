@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use crate::base::offsets::Position;
 use crate::directory::BoundedRoot;
-use crate::disk::Disk;
+use crate::disk::{Disk, is_device_error};
 use crate::engine::Engine;
 use crate::engine::entries::review_entries;
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::{DAMAGE, is_unreadable, private_dir};
+use crate::files::{DAMAGE, is_unreadable, private_dir, should_rebuild};
 use crate::log::{
     DamageCause, Damaged, Effort, LogState, confirm_damage, examine_with, is_damage_at,
 };
@@ -90,6 +90,13 @@ pub fn damaged_position(
 ) -> Option<Position> {
     let (_, entry) = engine.queues.find(topic, queue)?.next_entry(offset, offset + 1).ok()??;
     is_damage_at(&engine.log, entry.position, error).then_some(entry.position)
+}
+
+/// Returns true if `error` is about one file of an index, and not about the whole root.
+#[cold]
+pub(crate) fn is_bad_sector_of_index(engine: &Engine, error: &Error) -> bool {
+    is_device_error(error)
+        && error.path().is_some_and(|path| should_rebuild(engine.disk.as_ref(), &engine.root, path))
 }
 
 /// Reads the file once. A read-only store follows it, and leaves its examination to the writer:

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
-use crate::disk::is_device_error;
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
+use crate::engine::damage::is_bad_sector_of_index;
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::should_rebuild;
 use crate::index::consume_queue::Bounds;
 use crate::index::consume_queue::is_hidden;
 use crate::index::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
@@ -373,12 +372,6 @@ impl<'a> Finder<'a> {
             _ => Err(error),
         }
     }
-}
-
-#[cold]
-fn is_bad_sector_of_index(engine: &Engine, error: &Error) -> bool {
-    is_device_error(error)
-        && error.path().is_some_and(|path| should_rebuild(engine.disk.as_ref(), &engine.root, path))
 }
 
 /// Returns true if `hash` is the hash of one of the record's keys.

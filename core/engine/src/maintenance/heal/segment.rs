@@ -27,8 +27,7 @@ use crate::files::segment::Segment;
 use crate::files::segment::name::is_moving;
 use crate::index::missing::Restoration;
 use crate::log::{
-    DamageCause, DamagedRange, OldFiles, Purpose, is_following, overwrite, replace_prefix,
-    switch_to,
+    DamageCause, DamagedRange, LogState, OldFiles, Purpose, overwrite, replace_prefix, switch_to,
 };
 use crate::maintenance::cleaner::Cleaner;
 
@@ -146,7 +145,8 @@ impl<'a> SegmentHealer<'a> {
         match &first {
             Ok(true) => return Ok(()),
             Err(error) if error.kind() == ErrorKind::Foreign => return first.map(drop),
-            Ok(false) | Err(_) => {}
+            Err(error) => log::debug!("healing the records at {} otherwise: {error}", range.start),
+            Ok(false) => {}
         }
         match if is_sick { self.patch(&old, range) } else { self.relocate() } {
             Ok(true) => Ok(()),
@@ -165,7 +165,9 @@ impl<'a> SegmentHealer<'a> {
     /// Gives the segment a new file, after ending it if that is necessary and possible.
     fn relocate(&mut self) -> Result<bool> {
         let log = &self.engine.log;
-        if !is_following(log) && log.flushed() < self.whole.end {
+        // A restored store rather ends its updates than keeps a bad sector.
+        let may_end = !log.status.is(LogState::Following) && !log.lineage.is_backup();
+        if may_end && log.flushed() < self.whole.end {
             if log.appended() < self.whole.end {
                 log.end_segment(Purpose::Padding)?;
             }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use crate::base::offsets::Position;
 use crate::disk::is_device_error;
 use crate::engine::Engine;
+use crate::engine::damage::is_bad_sector_of_index;
 use crate::engine::entries::{correct_entry, name_of, repair_entry};
 use crate::error::Result;
 use crate::index::consume_queue::IndexEntry;
@@ -52,6 +53,9 @@ impl Piece {
         if audit()?.is_some()
             && let Some(damage) = audit()?
         {
+            if is_device_error(&damage) && !is_bad_sector_of_index(engine, &damage) {
+                return Err(damage);
+            }
             engine.log.damage.with_scrub(|scrub| scrub.key_damage = Some(damage.to_string()));
         }
         Ok(Self { end, took_ms: engine.clock.steady_ms() - began_ms, corrections })

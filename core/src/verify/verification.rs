@@ -367,6 +367,14 @@ impl Verification {
             self.report_tail(at, false, false)?;
             return self.finish_log(at);
         }
+        if let Some(end) = self.survey.snapshot.end_of_unflushed(at) {
+            let text = "records have never reached their disk: the next open lists them as lost";
+            let finding = Finding::new(FindingKind::Missing, self.scan.path(), text);
+            self.report.add(finding.damage_if(false).with_range(at..end));
+            self.report.add_unreadable(at..end);
+            self.scan.continue_at(end);
+            return Ok(());
+        }
         let next = self.scan.next_record()?;
         if self.survey.is_tail(at, next)? {
             self.report_tail(at, *stop != StopReason::Unwritten, next.is_some())?;

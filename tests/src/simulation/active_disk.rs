@@ -94,8 +94,16 @@ struct Trial<'a> {
 impl Trial<'_> {
     fn run(&mut self) -> Checked {
         let lost_bytes = self.begin()?;
+        let old = self.store.segments()?.pop().expect("a message was appended").path;
         self.take_disk_away()?;
         self.append_and_probe()?;
+        if self.rng.clone().fork().bool() {
+            // A sector that is bad for a while costs nothing.
+            let bad_sector = Some((old, 0));
+            self.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+            self.store.run(Task::Probe)?;
+            self.store.run(Task::Probe)?;
+        }
         self.disk.set_conditions(Conditions::default());
         self.interrupt_return();
         self.crash()?;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use spanlog::internal::disk::Disk;
 use spanlog::report::Restoration;
 use spanlog::{QueueOffset, ReadLimits};
 
@@ -44,7 +45,7 @@ pub fn damage_and_heal(world: &mut World) -> Checked {
         let segment = segments.iter().rfind(|segment| segment.base.get() <= place.position);
         let segment = segment.expect("a readable message is in a segment");
         let at = world.rng.u64(place.position..place.end) - segment.base.get();
-        // A file without any readable sector counts as a dead disk.
+        // A file without any readable sector is only healed as a whole.
         if bad_sector.is_none() && segment.len_bytes >= 2 * SECTOR_BYTES && world.rng.bool() {
             world.note(format!("  byte {at} of {} is unreadable", segment.path.display()));
             bad_sector = Some((segment.path.clone(), at / SECTOR_BYTES * SECTOR_BYTES));
@@ -65,6 +66,26 @@ pub fn damage_and_heal(world: &mut World) -> Checked {
     let is_healed = restored.damaged.is_empty() && unreadable(world) == 0;
     ensure!(Damage, is_healed, "a complete backup leaves damage: {restored:?}");
     world.end_faults();
+    // The backup has all of a segment only if that had ended before.
+    let last_base = segments.last().map_or(0, |last| last.base.get());
+    match victims.iter().find(|(_, place)| place.position < last_base) {
+        Some((_, place)) => delete_and_heal(world, place.position),
+        None => Ok(()),
+    }
+}
+
+/// Deletes the file that has `position` while the store runs, and restores it.
+fn delete_and_heal(world: &mut World, position: u64) -> Checked {
+    let find = |world: &World| -> Checked<_> {
+        let mut segments = world.owner().segments()?.into_iter();
+        Ok(segments.rfind(|one| one.base.get() <= position).expect("the message was read").path)
+    };
+    let path = find(world)?;
+    world.note(format!("  {} vanishes", path.display()));
+    world.mem.lose(&path);
+    let restored = world.owner().restore(BACKUP_ROOT)?;
+    let is_healed = restored.damaged.is_empty() && world.mem.stat(&find(world)?)?.is_some();
+    ensure!(Damage, is_healed, "a complete backup leaves a segment without a file: {restored:?}");
     Ok(())
 }
 

@@ -30,7 +30,8 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     }
     let dir = &world.dirs[rng.usize(..world.dirs.len())];
     let options = world.options.clone().shared(false).deliver(false);
-    let disk = FaultDisk::new(Arc::new(world.mem.kill()));
+    let mem = Arc::new(world.mem.kill());
+    let disk = FaultDisk::new(mem.clone());
     disk.set_conditions(Conditions { unmounted: Some(dir.clone()), ..Conditions::default() });
     let opened = world.open_on(&disk, options.clone().deliver(true));
     if opened.as_ref().is_err_and(|error| error.kind() == ErrorKind::Offline) {
@@ -62,6 +63,10 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     }
     append_segments(&store, &options)?;
     disk.set_conditions(Conditions::default());
+    // The end of the log then has to be sealed in a copy.
+    if world.has_many_disks && is_bridged(&disk, &world.root)? && rng.clone().fork().bool() {
+        mem.set_read_only(dir, true);
+    }
     if rng.bool() {
         store.run(Task::Probe)?;
         append_segments(&store, &options)?;

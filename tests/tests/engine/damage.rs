@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use spanlog::config::{OnDamage, Role};
 use spanlog::embedding::Task;
+use spanlog::internal::Limits;
 use spanlog::internal::disk::Disk;
 use spanlog::read::PropertyFilter;
 use spanlog::repair::{RepairPlan, Verification};
@@ -14,7 +15,6 @@ use spanlog::{
     Cursor, CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
 };
 use spanlog_tests::fault_disk::{Conditions, Failure, Fault, Operation};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{self, ROOT, TOPIC, files, open};
@@ -529,18 +529,47 @@ fn a_drain_gives_a_sector_its_time_however_often_the_step_runs() {
 
 #[test]
 fn a_drain_keeps_the_old_file_of_a_disk_that_was_read_only() {
+    for crashes in [false, true] {
+        let subject = Subject::new();
+        subject.spoil_sector(3);
+        let mut mem = Arc::clone(&subject.machine.mem);
+        let old = mem.read(&subject.path).unwrap();
+        assert!(!subject.drain(1));
+        mem.set_read_only(Path::new("/d1"), true);
+        assert!(subject.run_mover(10));
+        mem.set_read_only(Path::new("/d1"), false);
+        subject.machine.end_faults();
+        if crashes {
+            mem = Arc::new(mem.crash(&mut || false));
+            open(&mem, options()).unwrap();
+        } else {
+            subject.probe_after(HOUR_MS);
+            subject.run_mover(20);
+        }
+        let (kept, _) = files(mem.as_ref(), Path::new("/d1/.spanlog/aside")).remove(0);
+        assert!(mem.read(&kept).unwrap() == old);
+    }
+}
+
+#[test]
+fn a_queue_is_rebuilt_on_its_first_use_without_what_a_drain_has_left_behind() {
     let subject = Subject::new();
-    subject.spoil_sector(3);
-    let mem = &subject.machine.mem;
-    assert!(!subject.drain(1));
-    mem.set_read_only(Path::new("/d1"), true);
-    assert!(subject.run_mover(10));
-    mem.set_read_only(Path::new("/d1"), false);
-    subject.machine.end_faults();
-    subject.probe_after(HOUR_MS);
-    subject.run_mover(20);
-    let is_kept = files(mem.as_ref(), Path::new("/d1")).iter().any(|file| file.1 == SEGMENT_BYTES);
-    known_fault("drain-deletes-its-only-rescue", is_kept);
+    let touched = subject.spoil_sector(3);
+    assert!(subject.drain(10));
+    // An opening checks a sample of the queues, which then lacks the second one.
+    for queue in 0..40 {
+        let topic = if queue == 0 { "first" } else { "rest" };
+        subject.store.append(&Message::new(topic, queue, b"")).unwrap();
+    }
+    subject.store.close().unwrap();
+    let machine = &subject.machine;
+    machine.disk.set_limits(Limits { few_queues: 0, ..Limits::DEFAULT });
+    machine.mem.lose(&Path::new(ROOT).join("consumequeue").join(TOPIC).join("0"));
+    let store = machine.open(options());
+    assert!(!store.recovery().rebuilt_queues);
+    let others = (0..COUNT).filter(|offset| !touched.contains(offset)).collect();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    assert_eq!(consume(&cursor).unwrap(), (others, touched));
 }
 
 #[test]

@@ -165,10 +165,49 @@ fn the_longer_of_two_files_is_the_segment() {
 
 #[test]
 fn a_shorter_file_with_other_bytes_is_not_given_up() {
-    let (disk, mut older) = with_older_file();
-    older[100] ^= 1;
-    disk.write(&Path::new("/d1").join(FIRST), &older);
-    let opened = open(&disk, bare_options());
+    // In its first record, in its last one, and after that.
+    for (at, [old_dir, new_dir]) in
+        [(100, ["/d1", "/d0"]), (600, ["/d0", "/d1"]), (3000, ["/d0", "/d1"])]
+    {
+        let (disk, mut older) = with_older_file();
+        older[at] ^= 1;
+        let newer = disk.read(&Path::new("/d0").join(FIRST)).unwrap().unwrap();
+        disk.write(&Path::new(old_dir).join(FIRST), &older);
+        disk.write(&Path::new(new_dir).join(FIRST), &newer);
+        check(&open(&disk, bare_options().read_only(true)).unwrap(), 0..40);
+        check(&open(&disk, bare_options()).unwrap(), 0..40);
+        let saved = Path::new(old_dir).with_extension("aside").join(FIRST);
+        assert_eq!(disk.read(&saved).unwrap(), Some(older));
+    }
+}
+
+#[test]
+fn a_longer_file_is_not_given_up_for_its_damage() {
+    for (damaged, is_proven) in [(100..101, true), (300..1500, false)] {
+        let (disk, older) = with_older_file();
+        disk.write(&Path::new("/d1").join(FIRST), &older);
+        damaged.for_each(|at| disk.flip(&Path::new("/d0").join(FIRST), at, 1).unwrap());
+        let opened = open(&disk, bare_options());
+        if is_proven {
+            assert_eq!(survivors(&opened.unwrap()).numbers, Vec::from_iter(1..40));
+        } else {
+            assert_eq!(opened.unwrap_err().kind(), ErrorKind::Corrupt);
+        }
+    }
+}
+
+#[test]
+fn an_old_file_with_a_truncated_record_stops_no_opening() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    store.flush().unwrap();
+    let crashed = Arc::new(disk.crash(&mut || false));
+    append(&store, 100..101);
+    let older = disk.read(&Path::new("/d0").join(FIRST)).unwrap().unwrap();
+    append(&open(&crashed, bare_options()).unwrap(), 3..40);
+    crashed.write(&Path::new("/d1").join(FIRST), &older);
+    let opened = open(&crashed, bare_options());
     known_fault("stale-segment-stops-an-opening", opened.is_ok());
     assert_eq!(opened.unwrap_err().kind(), ErrorKind::Corrupt);
 }

@@ -9,12 +9,15 @@ use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::Verification;
-use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store};
+use spanlog::{
+    CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
+};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{self, ROOT, TOPIC, files, fixed_clock, open};
 
+use crate::bridges::finish_jobs;
 use crate::losses::back_up;
 
 /// They fill five segments of 13 messages, and begin another one in `/d2`.
@@ -144,6 +147,34 @@ fn healing_one_record_reads_less_than_a_segment() {
     assert_eq!(machine.disk.count(Operation::Map), maps);
 }
 
+/// That includes failed reads, the examinations, the backup and the check of the new file.
+#[test]
+fn healing_a_bad_sector_reads_at_most_two_segments() {
+    for (segment_bytes, body_bytes) in [(2 << 20, 9000), (8 << 20, 100_000)] {
+        let machine = Machine::default();
+        let store = machine.open(options().segment_size(segment_bytes));
+        let body = vec![7; body_bytes];
+        let mut positions = Vec::new();
+        while store.segments().unwrap().len() < 2 {
+            positions.push(store.append(&Message::new(TOPIC, 0, &body)).unwrap().position);
+        }
+        back_up(&machine.mem, &store, "/backup");
+        for offset in [1, positions.len() / 3, positions.len() - 3] {
+            let path = store.segments().unwrap().remove(0).path;
+            let bad_sector = Some((path, positions[offset].get().next_multiple_of(4096)));
+            machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+            let read = || store.read(TOPIC, 0, QueueOffset::new(offset as u64), ReadLimits::new());
+            read().unwrap_err();
+            let before = machine.disk.read_bytes();
+            assert_eq!(store.restore("/backup").unwrap().messages, 1);
+            let bytes = machine.disk.read_bytes() - before;
+            println!("{bytes} bytes for a segment of {segment_bytes}");
+            assert!(bytes <= 2 * segment_bytes);
+            read().unwrap();
+        }
+    }
+}
+
 #[test]
 fn a_segment_with_a_bad_sector_moves_to_another_disk() {
     for offset in [13, 20, 25, 68, 71] {
@@ -179,11 +210,37 @@ fn the_part_of_an_offline_segment_that_a_backup_has_is_readable() {
 
 #[test]
 fn a_file_that_has_vanished_from_a_running_store_is_restored() {
-    let subject = Subject::with(&options());
-    subject.machine.mem.lose(&subject.locate(20).0);
-    assert!(missing(&subject.store).contains(&20));
-    subject.store.restore("/backup").unwrap();
-    known_fault("restore-overlooks-a-dead-file", missing(&subject.store).is_empty());
+    for (offset, is_mapped) in [(0, false), (20, false), (20, true), (70, true)] {
+        println!("message {offset}, mapped: {is_mapped}");
+        let subject = Subject::with(&options());
+        if is_mapped {
+            assert_eq!(missing(&subject.store), NONE);
+        }
+        subject.machine.mem.lose(&subject.locate(offset).0);
+        subject.heal_completely();
+        subject.close();
+    }
+}
+
+#[test]
+fn a_dead_file_is_reported_until_a_backup_has_all_of_it() {
+    for has_vanished in [false, true] {
+        let subject = Subject::with(&options());
+        let (path, _) = subject.locate(20);
+        if has_vanished {
+            subject.machine.mem.lose(&path);
+        } else {
+            subject.machine.disk.fail_reads(&path);
+        }
+        assert_eq!(missing(&subject.store), Vec::from_iter(13..26));
+        let damaged = subject.store.restore("/old").unwrap().damaged;
+        assert_eq!(damaged[0].range, subject.positions[13]..subject.positions[26]);
+        let cursor = subject.store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+        assert_eq!(u64::from(finish_jobs(&cursor).0), COUNT - 13);
+        subject.heal_completely();
+        assert_eq!(finish_jobs(&cursor), (13, 0));
+        subject.close();
+    }
 }
 
 #[test]

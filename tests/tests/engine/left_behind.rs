@@ -16,6 +16,7 @@ use spanlog_tests::small_store::{
 };
 
 use crate::active_disk::{bring_back, check_sound, check_whole};
+use crate::losses::back_up;
 
 const OLD_FILE: &str = "/d0/00000000000000000000";
 const SEGMENT_BYTES: u64 = 64 << 10;
@@ -364,8 +365,60 @@ fn a_reader_needs_no_writer_to_pass_the_torn_records() {
     die(&machine, &store, Some(torn));
     store.close().unwrap();
     machine.end_faults();
-    let found = survivors(&machine.open(bare_options().read_only(true)));
-    known_fault("torn-prefix-seems-corrupt", found.errors.is_empty());
+    let reader = machine.open(bare_options().read_only(true));
+    check_torn_are_skipped(&reader);
+    assert!(reader.disks().unwrap().iter().all(|disk| disk.damaged.is_empty()));
+    check_sound(&machine.mem);
+}
+
+#[test]
+fn the_id_of_an_unflushed_message_can_be_appended_again_after_a_reopening() {
+    let (machine, store, torn) = streaming();
+    let message = Message::new("ids", 0, b"paid").id("order 1");
+    store.append(&message).unwrap();
+    store.wait_indexed().unwrap();
+    store.run(Task::Index).unwrap();
+    die(&machine, &store, Some(torn));
+    store.close().unwrap();
+    let store = machine.open(bare_options());
+    assert!(!store.append_durable(&message).unwrap().is_duplicate);
+    store.close().unwrap();
+    assert!(machine.open(bare_options()).append(&message).unwrap().is_duplicate);
+}
+
+#[test]
+fn torn_messages_are_reported_after_a_crash_without_a_checkpoint() {
+    let (machine, store, torn) = streaming();
+    die(&machine, &store, Some(torn));
+    for crashed in crashes(&machine) {
+        let store = crashed.open(bare_options());
+        check_torn_are_skipped(&store);
+        check_torn_are_reported(&store);
+    }
+}
+
+#[test]
+fn the_last_messages_of_a_queue_are_reported_as_torn_after_a_crash() {
+    let (machine, store, _) = streaming();
+    let torn = store.append(&Message::new("other", 0, b"")).unwrap().position;
+    die(&machine, &store, Some(torn));
+    for crashed in crashes(&machine) {
+        let losses = crashed.open(bare_options()).losses().unwrap();
+        known_fault("crash-hides-torn-messages", !losses.is_empty());
+    }
+}
+
+#[test]
+fn a_backup_needs_no_later_messages_to_restore_those_before_the_unflushed_ones() {
+    let machine = Machine::with_fast_streams();
+    let store = machine.open(options().segment_size(SEGMENT_BYTES));
+    append(&store, 0..UNFLUSHED);
+    back_up(&machine.mem, &store, "/backup");
+    append(&store, UNFLUSHED..LATER);
+    die(&machine, &store, None);
+    store.remove_directory("/d0").unwrap();
+    store.restore("/backup").unwrap();
+    assert_eq!(survivors(&store).numbers, Vec::from_iter((0..UNFLUSHED).chain(LATER..ALL)));
 }
 
 /// Only the first flush of a segment makes its name durable.

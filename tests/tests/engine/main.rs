@@ -56,6 +56,7 @@ mod reopening;
 mod repair;
 mod replication;
 mod reserved_offsets;
+mod returned_files;
 mod saved_files;
 mod scrub;
 mod short_topics;

@@ -13,9 +13,11 @@ use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::simulation::alarm;
-use spanlog_tests::small_store::{append, bare_options, check, files, numbers, open, options};
+use spanlog_tests::small_store::{
+    NOW_MS, append, bare_options, check, files, numbers, open, open_at, options,
+};
 
-use crate::active_disk::active_directory;
+use crate::active_disk::{active_directory, check_sound};
 
 /// Appends from `next` on until the active segment is in `dir`. Returns the next number.
 fn append_until(store: &Store, mut next: u32, dir: &str) -> u32 {
@@ -253,17 +255,53 @@ fn an_older_registry_hides_no_segment() {
     }
 }
 
-#[test]
-fn a_cut_hides_no_segment_that_was_moved_by_hand() {
-    let (mem, _store, next) = running();
-    let mem = Arc::new(mem.kill());
-    let store = open(&without(&mem, "/d1"), bare_options()).unwrap();
-    let next = append_until(&store, next, "/d2");
-    let path = store.segments().unwrap().pop().unwrap().path;
-    append_until(&store, next, "/d0");
+/// Returns a closed store in which `/d1` has a cut, remains of a crash and a later segment. Also
+/// returns the number of messages.
+fn with_segment_moved_by_hand() -> (Arc<MemDisk>, u32) {
+    let (mem, next) = with_records_after_the_end();
+    let disk = without(&mem, "/d1");
+    open(&disk, bare_options()).unwrap();
+    let store = open_at(&disk, bare_options(), NOW_MS + 1).unwrap();
+    append(&store, next..200);
+    let path = store.segments().unwrap().into_iter().nth_back(2).unwrap().path;
     drop(store);
     mem.rename(&path, &Path::new("/d1").join(path.file_name().unwrap())).unwrap();
-    known_fault("cut-hides-foreign-segments", open(&mem, bare_options()).is_ok());
+    (mem, 200)
+}
+
+#[test]
+fn a_cut_hides_no_segment_that_was_moved_by_hand() {
+    let (mem, end) = with_segment_moved_by_hand();
+    check_sound(&mem);
+    for read_only in [true, false, false] {
+        check(&open(&mem, bare_options().read_only(read_only)).unwrap(), 0..end);
+    }
+    assert_eq!(files(mem.as_ref(), Path::new("/d1.aside")).len(), 1);
+}
+
+#[test]
+fn a_segment_that_was_moved_by_hand_returns_to_a_running_store() {
+    let (mem, _) = with_segment_moved_by_hand();
+    let disk = without(&mem, "/d1");
+    let store = open(&disk, bare_options()).unwrap();
+    bring_back(&disk, &store, "/d1");
+    known_fault("cut-hides-foreign-segments", numbers(&store, 0).is_ok());
+}
+
+#[test]
+fn the_remains_of_a_crash_do_not_replace_a_segment_that_has_vanished() {
+    for step_ms in [-1000, 0, 1000] {
+        let (mem, next) = with_records_after_the_end();
+        let (remains, _) = files(mem.as_ref(), Path::new("/d1")).pop().unwrap();
+        append(
+            &open_at(&without(&mem, "/d1"), bare_options(), NOW_MS + step_ms).unwrap(),
+            next..200,
+        );
+        for dir in ["/d0", "/d2"] {
+            mem.lose(&Path::new(dir).join(remains.file_name().unwrap()));
+        }
+        assert_eq!(open(&mem, bare_options()).unwrap_err().kind(), ErrorKind::Offline);
+    }
 }
 
 #[test]

@@ -182,6 +182,10 @@ fn duplicate_segments_are_resolved_by_their_content() {
         let mut bytes = disk.read(&path).unwrap().unwrap();
         bytes[300] ^= 1;
         disk.write(&duplicate, &bytes);
+        check(&reopen(&Arc::new(disk.kill())).unwrap(), 0..MESSAGES);
+        let other = Arc::new(MemDisk::new());
+        append(&open(&other, options()).unwrap(), 1..MESSAGES);
+        disk.write(&duplicate, &other.read(&segment(&other, number)).unwrap().unwrap());
         let error = open_error(&disk);
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
         // The message contains both paths, because the error has only one.

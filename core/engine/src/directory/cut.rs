@@ -6,7 +6,8 @@
 //! is replaced, which shows that it has none of the later ones.
 //!
 //! Cuts are numbered, and the manifests say which were applied. So an older copy of the registry
-//! does not hide the segments that the directory has got since.
+//! does not hide the segments that the directory has got since. Nor does a cut hide a file that the
+//! log lacks, and whose records are newer than the cut.
 
 use super::aside::set_aside;
 use super::change::ChangeGuard;
@@ -19,9 +20,10 @@ use crate::base::offsets::Position;
 use crate::directory::registry::NO_QUEUE_FILES;
 use crate::disk::{Access, Disk, EntryKind, HEAD_BYTES};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::SegmentLocation;
 use crate::files::segment::name::parse_segment_file;
+use crate::files::segment::{RecordBuffer, SegmentLocation};
 use crate::options::Role;
+use crate::record::Content;
 
 /// Cuts the missing directories at `end`, without saving that. Requires: the log ends there.
 pub(crate) fn cut_missing(directories: &Directories, end: Position) {
@@ -71,6 +73,53 @@ pub(crate) fn drop_outdated_cuts(
         set_cuts(directories, |_| None);
     }
     Ok(is_continued)
+}
+
+/// Exempts the segments from the cuts that another program has put into their directories since.
+/// Returns true if there are any.
+pub(crate) fn exempt_later_segments(
+    directories: &Directories,
+    inventory: &Inventory,
+    saved: &SavedWatermarks,
+) -> Result<bool> {
+    let registry = directories.registry();
+    let disk = directories.disk.as_ref();
+    let mut has_any = false;
+    for found in &inventory.cut {
+        let base = found.base;
+        let next = inventory.segments.iter().find(|other| base <= other.base);
+        let is_lacking = saved.start <= base
+            && next.map_or(base < saved.flushed, |next| base < next.base)
+            && registry.missing_with(base).is_empty()
+            && !registry.is_bridged(base)
+            && !registry.lost.iter().chain(&registry.doubtful).any(|one| one.contains(&base.get()))
+            && !saved.has_failed(found.directory, base);
+        if !is_lacking || found.len != registry.segment_len {
+            continue;
+        }
+        let Some(store_ms) = first_store_ms(disk, found)? else { continue };
+        let next_ms = next.map_or(Ok(None), |next| first_store_ms(disk, next))?;
+        // The remains of the crash seem new if the clock was set back, but then too new.
+        if store_ms > next_ms.unwrap_or_else(|| directories.clock().now_ms()) {
+            continue;
+        }
+        for row in &mut directories.drives.state.lock().registry.directories {
+            // The number of a cut is at least its time.
+            if row.id == found.directory && (1..store_ms.unsigned_abs()).contains(&row.cut_number) {
+                row.exempt_from_cut.push(base);
+                has_any = true;
+            }
+        }
+    }
+    Ok(has_any)
+}
+
+fn first_store_ms(disk: &dyn Disk, found: &SegmentLocation) -> Result<Option<i64>> {
+    let map = disk.open(&found.path, Access::Read)?.map(Access::Read)?;
+    match RecordBuffer::default().classify(&map, 0..found.len, found.base.get())? {
+        Content::Record(view) => Ok(Some(view.store_ms())),
+        _ => Ok(None),
+    }
 }
 
 fn set_cuts(directories: &Directories, cut_of: impl Fn(&Directory) -> Option<Position>) {
@@ -128,6 +177,7 @@ fn apply_cut(directories: &Directories, change: &ChangeGuard<'_>, row: Directory
     change.save_registry(|registry| {
         for row in registry.directories.iter_mut().filter(|row| row.id == id) {
             row.cut = None;
+            row.exempt_from_cut.clear();
         }
     })?;
     drive.with_leftovers(|leftovers| leftovers.has_cut = false);

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
 use crate::directory::aside::set_aside;
+use crate::directory::duplicates::{Choice, choose};
 use crate::directory::prefixes::{FoundPrefix, take_prefixes};
 use crate::directory::registry::{Abandoned, LENGTHS, Registry};
 use crate::directory::retention::Directory;
@@ -18,9 +19,6 @@ use crate::files::segment::name::{is_moving, parse_segment_file, parse_segment_n
 use crate::files::segment::{RecordBuffer, SegmentLocation};
 use crate::options::Role;
 use crate::record::Content;
-
-/// Bytes of two files that are compared at a time.
-const CHUNK_BYTES: u64 = 1 << 20;
 
 /// The segment files of a store.
 #[derive(Debug, Default)]
@@ -39,6 +37,8 @@ pub struct Inventory {
     pub(crate) stale: Vec<SegmentLocation>,
     /// Files that were missing after a crash, and have to be sealed before they are used.
     pub(crate) unsealed: Vec<SegmentLocation>,
+    /// Files that the cuts of their directories hide.
+    pub(super) cut: Vec<SegmentLocation>,
     /// Segments before the start of the log. Retention deleted them while their directory was
     /// offline.
     pub(crate) deleted: Vec<SegmentLocation>,
@@ -145,7 +145,9 @@ impl Inventory {
         for entry in disk.list(&directory.path)? {
             let path = directory.path.join(&entry.name);
             match parse_segment_file(&entry.name) {
-                Some(base) if directory.is_cut(base) => {}
+                Some(base) if directory.is_cut(base) => {
+                    self.cut.push(SegmentLocation::of(&entry, base, path, directory.id));
+                }
                 Some(base) if entry.kind == EntryKind::File => {
                     self.segments.push(SegmentLocation::of(&entry, base, path, directory.id));
                 }
@@ -410,8 +412,8 @@ fn remove_durably(disk: &dyn Disk, path: &Path) -> Result<()> {
     disk.sync_dir(path.parent().expect("a segment file has a parent directory"))
 }
 
-/// Compares two files for the same position. Keeps the one with all records in `kept` and returns
-/// the other, or a fault if each has something that the other one lacks.
+/// Compares two files for the same position. Keeps the segment in `kept` and returns the other
+/// file, or a fault if they may have different records.
 fn select_duplicate(
     disk: &dyn Disk,
     kept: &mut SegmentLocation,
@@ -419,12 +421,15 @@ fn select_duplicate(
 ) -> Result<std::result::Result<SegmentLocation, Fault>> {
     assert_eq!(kept.base, other.base, "both files are for the same position");
     assert_eq!(kept.len, other.len, "files of other lengths are faults");
-    match (holds_records(disk, kept)?, holds_records(disk, &other)?) {
-        (_, false) => Ok(Ok(other)),
-        (false, true) => Ok(Ok(std::mem::replace(kept, other))),
-        (true, true) if includes(disk, kept, &other)? => Ok(Ok(other)),
-        (true, true) if includes(disk, &other, kept)? => Ok(Ok(std::mem::replace(kept, other))),
-        (true, true) => {
+    let choice = match (holds_records(disk, kept)?, holds_records(disk, &other)?) {
+        (_, false) => Some(Choice::First),
+        (false, true) => Some(Choice::Second),
+        (true, true) => choose(disk, kept, &other)?,
+    };
+    match choice {
+        Some(Choice::First) => Ok(Ok(other)),
+        Some(Choice::Second) => Ok(Ok(std::mem::replace(kept, other))),
+        None => {
             let text = format!(
                 "two directories contain different segments for the same position: {} and {}",
                 kept.path.display(),
@@ -442,30 +447,4 @@ pub(crate) fn holds_records(disk: &dyn Disk, found: &SegmentLocation) -> Result<
     let mut buffer = RecordBuffer::default();
     let first = buffer.classify(&map, 0..map.len_bytes(), found.base.get())?;
     Ok(!matches!(first, Content::Unwritten))
-}
-
-/// Returns true if `part` is a copy of `whole`, or an earlier state of it: it has the same bytes up
-/// to some point, and only zeros after that.
-fn includes(disk: &dyn Disk, whole: &SegmentLocation, part: &SegmentLocation) -> Result<bool> {
-    let whole = disk.open(&whole.path, Access::Read)?;
-    let part = disk.open(&part.path, Access::Read)?;
-    let mut has_ended = false;
-    for from in (0..part.len_bytes()).step_by(CHUNK_BYTES as usize) {
-        let mut bytes = vec![0; CHUNK_BYTES.min(part.len_bytes() - from) as usize];
-        part.read_at(from, &mut bytes)?;
-        let mut common = 0;
-        if !has_ended {
-            let mut expected = vec![0; bytes.len()];
-            whole.read_at(from, &mut expected)?;
-            if bytes == expected {
-                continue;
-            }
-            common = bytes.iter().zip(&expected).take_while(|(a, b)| a == b).count();
-            has_ended = true;
-        }
-        if bytes[common..].iter().any(|&byte| byte != 0) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }

@@ -12,6 +12,7 @@ mod cut;
 mod directories;
 mod drive;
 mod drives;
+mod duplicates;
 mod freeze;
 mod given;
 mod health;
@@ -78,7 +79,9 @@ pub use watermarks::SavedWatermarks;
 pub(crate) use allocate::Limit;
 pub(crate) use aside::list_aside;
 pub(crate) use change::ChangeGuard;
-pub(crate) use cut::{apply_cuts, cut_missing, drop_applied_cuts, drop_outdated_cuts};
+pub(crate) use cut::{
+    apply_cuts, cut_missing, drop_applied_cuts, drop_outdated_cuts, exempt_later_segments,
+};
 pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending, call_limit};
 pub(crate) use inventory::holds_records;
@@ -88,6 +91,7 @@ pub(crate) use manifest::{
     outdate_logged, save_manifests, save_manifests_now, set_manifest_ends, set_manifest_start,
     void_ceilings, with_logged,
 };
+pub(crate) use moving::OldFiles;
 pub(crate) use prefixes::read_marker;
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};
 pub(crate) use remove::misleading_file;

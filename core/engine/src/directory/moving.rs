@@ -4,7 +4,7 @@
 //! files with one name. So a move has three steps, each of which is durable before the next:
 //!
 //! 1. The complete copy is linked as `NAME.moving`. From now on, this file is the segment.
-//! 2. The old file is deleted.
+//! 2. The old file is deleted, or set aside if the copy is damaged.
 //! 3. The copy is renamed to `NAME`.
 //!
 //! A store works with either name. The last two steps are repeated until they succeed, after a
@@ -15,12 +15,20 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
-use crate::directory::{Drives, Inventory};
+use crate::directory::{Drives, set_aside};
 use crate::disk::Disk;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::{is_moving, segment_paths};
 use crate::files::segment::{Segment, SegmentLocation};
 use crate::options::Role;
+
+/// What becomes of the other files of a segment that gets a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OldFiles {
+    Delete,
+    /// They may have bytes that the new one lacks.
+    SetAside,
+}
 
 impl Drives {
     /// Gives a complete segment its name, durably. Gives up if its disk hangs.
@@ -63,6 +71,7 @@ impl Drives {
         id: u64,
         base: Position,
         source: Option<u64>,
+        old_files: OldFiles,
     ) -> Result<PathBuf> {
         let mut directories = self.registry().directories;
         if let Some(source) = source {
@@ -80,7 +89,7 @@ impl Drives {
         // A killed process may have linked the copy without making its name durable.
         self.call_at(id, &target.path, |disk, dir| disk.sync_dir(dir))?;
         for directory in &directories {
-            self.remove_old_files(directory, base, &moving)?;
+            self.remove_old_files(directory, base, &moving, old_files)?;
         }
         self.call_at(id, &moving, |disk, path| disk.rename(path, &path.with_extension("")))?;
         // After a crash, either name will do.
@@ -90,8 +99,14 @@ impl Drives {
         Ok(plain)
     }
 
-    /// Durably deletes the files of the segment at `base` in a directory, except for `kept`.
-    fn remove_old_files(&self, directory: &Directory, base: Position, kept: &Path) -> Result<()> {
+    /// Durably removes the files of the segment at `base` in a directory, except for `kept`.
+    fn remove_old_files(
+        &self,
+        directory: &Directory,
+        base: Position,
+        kept: &Path,
+        old_files: OldFiles,
+    ) -> Result<()> {
         let Directory { id, path: dir, .. } = directory;
         if directory.is_missing() {
             let text = "an offline directory may have the old file";
@@ -106,7 +121,10 @@ impl Drives {
                 let text = "the old file is in a directory that cannot be changed";
                 return Err(Error::new(ErrorKind::Invalid, text).at(path));
             }
-            self.call_at(*id, path, |disk, path| disk.remove(path))?;
+            match old_files {
+                OldFiles::Delete => self.call_at(*id, path, |disk, path| disk.remove(path))?,
+                OldFiles::SetAside => self.keep_old_file(*id, path)?,
+            }
         }
         // Also if there was no file: an earlier attempt may have failed here.
         if is_writable { self.call_at(*id, dir, |disk, dir| disk.sync_dir(dir)) } else { Ok(()) }
@@ -154,16 +172,11 @@ impl Drives {
         self.call(id, move || work(disk.as_ref(), &path))
     }
 
-    /// Completes the moves that an earlier process began. Returns true if a file was renamed.
-    pub(crate) fn finish_moves(&self, inventory: &Inventory) -> bool {
-        let mut has_renamed = false;
-        for found in inventory.segments.iter().filter(|found| is_moving(&found.path)) {
-            match self.finish_move(found.directory, found.base, None) {
-                Ok(_) => has_renamed = true,
-                Err(error) => log::debug!("cannot complete the move of a segment yet: {error}"),
-            }
-        }
-        has_renamed
+    /// Sets a file of the directory `id` aside, where the healer still finds it.
+    pub(crate) fn keep_old_file(&self, id: u64, path: &Path) -> Result<()> {
+        let kept = self.call_at(id, path, set_aside)?;
+        log::warn!("the old file of a segment is kept as {}", kept.display());
+        Ok(())
     }
 }
 

@@ -6,9 +6,12 @@ use crate::base::offsets::Position;
 use crate::directory::registry::{Abandoned, is_lost};
 use crate::directory::retention::Directory;
 use crate::directory::watermarks::SavedWatermarks;
-use crate::disk::{Access, Disk, is_out_of_resources};
+use crate::disk::{Access, Disk, PAGE_BYTES, is_device_error, is_out_of_resources};
 use crate::error::Result;
-use crate::files::segment::{Prefix, PrefixState, SegmentLocation};
+use crate::files::segment::{
+    Prefix, PrefixState, RecordBuffer, SegmentLocation, is_filler, search_map, written_chunks,
+};
+use crate::record::{Content, PADDING_BYTES};
 
 /// A prefix, and its old file if a directory has that.
 #[derive(Debug)]
@@ -38,6 +41,11 @@ pub(super) fn take_prefixes(
             Err(error) if !may_have_old_file && !is_out_of_resources(&error) => {
                 lost_prefix(&copy, abandoned)
             }
+            Err(error) if is_device_error(&error) => {
+                let inferred = || infer_prefix(disk, &copy, saved?);
+                let prefix = lost_prefix(&copy, abandoned).or_else(inferred);
+                Some(prefix.ok_or_else(|| error.at(&copy.path))?)
+            }
             outcome => outcome.map_err(|error| error.at(&copy.path))?,
         };
         let Some(mut prefix) = marker else { continue };
@@ -65,6 +73,38 @@ fn lost_prefix(found: &SegmentLocation, abandoned: &Abandoned) -> Option<Prefix>
     let range = found.base..Position::new(lost.end);
     let is_part = range.end < found.base + found.len;
     is_part.then_some(Prefix { state: PrefixState::Lost, ..Prefix::offline(range, None) })
+}
+
+/// Returns the prefix of a `copy` whose first sector is bad: all that precedes its first readable
+/// record other than a filler. Returns `None` if that or the old file is unknown.
+fn infer_prefix(
+    disk: &dyn Disk,
+    copy: &SegmentLocation,
+    saved: &SavedWatermarks,
+) -> Option<Prefix> {
+    let base = copy.base;
+    let mut failed = saved.failed_segments.iter().filter(|(_, bases)| bases.contains(&base));
+    let &(source, _) = failed.next()?;
+    if source == copy.directory || failed.any(|(id, _)| *id != source) {
+        return None;
+    }
+    let file = disk.open(&copy.path, Access::Read).ok()?;
+    // An error that has passed must not change what the segment consists of.
+    if copy.len <= PAGE_BYTES || file.read_at(0, &mut [0]).is_ok() {
+        return None;
+    }
+    let chunks = written_chunks(file.as_ref(), PAGE_BYTES).ok()?;
+    let map = file.map(Access::Read).ok()?;
+    let is_last = saved.clean && base < saved.flushed && saved.flushed < base + copy.len;
+    let mut end = search_map(&map, base, &chunks).ok()?.or(is_last.then_some(saved.flushed))?;
+    let mut buffer = RecordBuffer::default();
+    while let Content::Record(view) = buffer.classify(&map, end - base..copy.len, end.get()).ok()?
+        && is_filler(&view)
+    {
+        end += u64::from(view.size());
+    }
+    let prefix = Prefix { is_inferred: true, ..Prefix::offline(base..end, Some(source)) };
+    (end + PADDING_BYTES <= base + copy.len).then_some(prefix)
 }
 
 /// Returns the files that may have a marker. Reading all of them would slow down each opening.

@@ -14,12 +14,13 @@ use super::losses::{LossList, announce_return, offline_gaps};
 use crate::base::offsets::Position;
 use crate::directory::{ChangeGuard, Directories, Registry, Removal, call_limit, read_marker};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::name::is_moving;
 use crate::files::segment::{PrefixState, Segment, SegmentLocation};
 use crate::files::{BRIDGES, SAVED, private_dir};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::IndexEntry;
 use crate::index::consume_queue::placeholders::{Absence, resolve};
-use crate::log::{LogState, seal};
+use crate::log::{LogState, Sealed, seal, seal_copy};
 use crate::record::MessageView;
 
 /// Applies a change to the registry, durably.
@@ -43,16 +44,16 @@ pub(crate) fn read_bridges(directories: &Directories) -> Result<Vec<OffsetTable>
     Ok(tables)
 }
 
-/// Seals the files that are back, and passes each one to `install`. Returns true if the registry
-/// has changed. After an error, the next call tries again.
+/// Seals the files that are back, and adds them to the log of an open `engine`. Returns true if the
+/// registry has changed. After an error, the next call tries again.
 pub(crate) fn seal_returned(
     directories: &Directories,
     save: &SaveRegistry<'_>,
-    install: &dyn Fn(SegmentLocation) -> Result<()>,
+    engine: Option<&Engine>,
 ) -> bool {
     let mut is_changed = false;
     for range in directories.registry().unsealed {
-        match seal_range(directories, &range, save, install) {
+        match seal_range(directories, &range, save, engine) {
             Ok(is_done) => is_changed |= is_done,
             Err(error) => log::debug!("cannot seal the positions {range:?} yet: {error}"),
         }
@@ -64,7 +65,7 @@ fn seal_range(
     directories: &Directories,
     range: &Range<u64>,
     save: &SaveRegistry<'_>,
-    install: &dyn Fn(SegmentLocation) -> Result<()>,
+    engine: Option<&Engine>,
 ) -> Result<bool> {
     let base = Position::new(range.end.saturating_sub(directories.segment_len()));
     let from = base.max(Position::new(range.start));
@@ -77,9 +78,15 @@ fn seal_range(
     }
     let ends = read_bridges(directories)?.into_iter().find(|table| from <= table.position);
     let durable = from..ends.as_ref().map_or(from, |table| table.start.max(from));
-    if let Some(found) = file {
-        seal_file(directories, &directories.segment(found.clone()), durable, ends)?;
-        install(found)?;
+    if let Some(mut found) = file {
+        let segment = directories.segment(found.clone());
+        if let Sealed::NeedsCopy(end) = seal_file(directories, &segment, durable, ends)? {
+            let Some(engine) = engine else { return Ok(false) };
+            found = seal_copy(&engine.log, &segment, end, private_dir(&engine.root).join(SAVED))?;
+        }
+        if let Some(engine) = engine {
+            install_sealed(engine, found)?;
+        }
         save(&|registry| registry.unsealed.retain(|other| other != range))?;
     } else if durable.end == base {
         // The crash has probably come before the name of the file was durable.
@@ -98,6 +105,10 @@ pub(crate) fn unsealed_file(
     let registry = directories.registry();
     let mut files = directories.drives().files_of(base)?;
     files.retain(|found| found.len > 0);
+    // As at an opening, a complete copy replaces all other files.
+    if let Some(copy) = files.iter().rfind(|found| is_moving(&found.path)) {
+        files = vec![copy.clone()];
+    }
     match files.pop() {
         Some(found) if found.len != registry.segment_len || !files.is_empty() => {
             let text = "the segment has another length, or a second file";
@@ -112,7 +123,7 @@ fn seal_file(
     segment: &Arc<Segment>,
     durable: Range<Position>,
     ends: Option<OffsetTable>,
-) -> Result<()> {
+) -> Result<Sealed> {
     // A power failure can keep a record that was not flushed, and lose its ceiling.
     let conflicts = move |view: &MessageView<'_>| {
         let Some(ends) = &ends else { return false };
@@ -128,8 +139,11 @@ fn seal_file(
     drive.call_within(call_limit(segment.len_bytes()), move || {
         let parent = sealed.path().parent().expect("a segment file is in a directory");
         let is_writable = sealed.is_writable() && !disk.is_read_only(parent);
-        seal(&sealed, is_writable, durable, &conflicts, (root.as_ref(), &dir))?;
-        if is_writable { disk.sync_dir(parent) } else { Ok(()) }
+        let outcome = seal(&sealed, is_writable, durable, &conflicts, (root.as_ref(), &dir))?;
+        if is_writable {
+            disk.sync_dir(parent)?;
+        }
+        Ok(outcome)
     })
 }
 
@@ -152,7 +166,7 @@ pub(crate) fn close_bridges(engine: &Engine, change: &ChangeGuard<'_>) -> Result
         return Ok(());
     }
     let save = |edit: &dyn Fn(&mut Registry)| change.save_registry(edit);
-    if seal_returned(directories, &save, &|found| install_sealed(engine, found)) {
+    if seal_returned(directories, &save, Some(engine)) {
         announce_return(engine);
     }
     for bridged in directories.registry().bridged {

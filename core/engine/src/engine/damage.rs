@@ -123,7 +123,7 @@ fn load(engine: &Engine) -> Result<()> {
 }
 
 /// Saves the list if it has changed. It can be found again, so this neither uses the reserve of a
-/// full root nor waits for a frozen one. Requires: no other thread saves it.
+/// full root nor waits for a frozen one.
 pub(crate) fn save_damage(engine: &Engine) {
     if engine.options.read_only || !has_root(engine) {
         return;
@@ -148,11 +148,12 @@ pub fn report_damage(engine: &Engine, directory: u64) -> Vec<Damaged> {
     let snapshot = engine.log.snapshot();
     let mut report = Vec::new();
     for range in engine.log.damage.ranges() {
-        if let Some((segment, _)) = snapshot.file_at(range.positions.start)
+        if let Some((segment, part)) = snapshot.file_at(range.positions.start)
             && segment.directory() == directory
         {
             let reason = match range.cause {
                 DamageCause::Corrupt => "the records are corrupt",
+                DamageCause::Unreadable if range.positions == part => "the file cannot be read",
                 DamageCause::Unreadable => "the disk cannot read a sector",
             };
             let path = segment.path().to_owned();

@@ -16,7 +16,7 @@ use crate::disk::{Entry, EntryKind};
 use crate::error::Result;
 use crate::files::segment::name::{is_moving, parse_segment_file, segment_name};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentLocation};
-use crate::log::{LogState, Purpose};
+use crate::log::{BadSectors, LogState, Purpose};
 
 /// The key index is rebuilt if each lookup would have to read more of the log.
 const MAX_SKIPPED_BYTES: u64 = 64 << 20;
@@ -62,7 +62,7 @@ fn take_back_prefixes(engine: &Engine) {
         if engine.is_closed() || log.admit(Purpose::Maintenance).is_err() {
             return;
         }
-        match take_back_prefix(engine, prefix) {
+        match take_back_prefix(engine, prefix, BadSectors::Refuse) {
             Ok(true) => announce_return(engine),
             Ok(false) => {}
             Err(error) => log::debug!("cannot complete a segment yet: {error}"),

@@ -6,26 +6,52 @@ use std::sync::Arc;
 
 use super::Engine;
 use super::background::Checkpointer;
-use super::losses::{LossList, describe, lost_gaps, remove_entries};
+use super::losses::{LossList, announce_return, describe, lost_gaps, remove_entries};
 use crate::base::offsets::Position;
 use crate::error::Result;
-use crate::files::segment::Prefix;
+use crate::files::segment::{Prefix, PrefixState};
 use crate::index::checkpoint::MissingRange;
-use crate::log::{LogState, OldFile, complete_prefix};
+use crate::log::{BadSectors, DamageCause, LogState, OldFile, complete_prefix, use_old_file};
 
-/// Copies `prefix` from its old file. Returns false if no directory has that. Requires: the
-/// directories do not change meanwhile.
-pub(crate) fn take_back_prefix(engine: &Engine, prefix: &Prefix) -> Result<bool> {
+/// Copies `prefix` from its old file. Returns false if no directory has that, or if it is
+/// only read from there because of its bad sectors. Requires: the directories do not change
+/// meanwhile.
+pub(crate) fn take_back_prefix(
+    engine: &Engine,
+    prefix: &Prefix,
+    bad_sectors: BadSectors,
+) -> Result<bool> {
     let snapshot = engine.log.snapshot();
     let Some(copy) = snapshot.find(prefix.range.start) else { return Ok(false) };
+    if let PrefixState::InOldFile(old) = &prefix.state {
+        if engine.directories.is_missing(old.directory()) {
+            use_old_file(&engine.log, copy.base(), None);
+            engine.losses.count_change();
+        } else if bad_sectors == BadSectors::Refuse && awaits_sectors(engine, prefix) {
+            return Ok(false);
+        }
+    }
     let Some(old) = OldFile::find(&engine.directories, copy, prefix)? else { return Ok(false) };
     if !old.torn.is_empty() {
         // First, so that no reader finds an entry that points into a filler.
         give_up(engine, &old.torn)?;
     }
+    if bad_sectors == BadSectors::Refuse && !old.unreadable.is_empty() {
+        use_old_file(&engine.log, copy.base(), Some(&old));
+        announce_return(engine);
+        return Ok(false);
+    }
     let is_complete = complete_prefix(&engine.log, copy.base(), &old)?;
     replace_last_record(engine, &old.torn)?;
     Ok(is_complete)
+}
+
+/// Returns true if a copy of `prefix` would lack records. The list of damage tries them again.
+fn awaits_sectors(engine: &Engine, prefix: &Prefix) -> bool {
+    engine.log.damage.ranges().iter().any(|damaged| {
+        prefix.range.contains(&damaged.positions.start)
+            && (damaged.cause == DamageCause::Unreadable || prefix.is_inferred)
+    })
 }
 
 /// Forgets the torn ranges before which recovery has ended the log. Requires: nothing was appended.

@@ -78,6 +78,7 @@ struct State {
     suspected: Vec<Range<Position>>,
     /// The content of the file, once it was read. Empty if there is none.
     saved: Option<Vec<u8>>,
+    is_saving: bool,
     /// Records have left the list, and their consumers do not know yet.
     has_shrunk: bool,
     scrub: Scrubbed,
@@ -127,6 +128,14 @@ impl DamageList {
 
     pub(super) fn has_any_in(&self, positions: &Range<Position>) -> bool {
         self.state.lock().listed.iter().any(|listed| overlap(&listed.range.positions, positions))
+    }
+
+    /// Like [`DamageList::has_any_in`], including what has yet to be examined.
+    pub(crate) fn may_have_any_in(&self, positions: &Range<Position>) -> bool {
+        let state = self.state.lock();
+        let listed = state.listed.iter().map(|listed| &listed.range.positions);
+        let mut all = listed.chain(&state.suspected).chain(&state.scrub.deferred);
+        all.any(|range| overlap(range, positions))
     }
 
     /// Returns true if `position` is damaged, or waits for a long examination.
@@ -279,8 +288,18 @@ impl DamageList {
         state.sort_and_limit(segment_len);
     }
 
-    /// Calls `write` with the new content of the file, if that was loaded and has changed.
+    /// Calls `write` with the new content of the file, if that was loaded and has changed. Does
+    /// nothing during another call.
     pub(crate) fn save(&self, write: impl FnOnce(&[u8]) -> Result<()>) -> Result<()> {
+        if std::mem::replace(&mut self.state.lock().is_saving, true) {
+            return Ok(());
+        }
+        let outcome = self.save_changes(write);
+        self.state.lock().is_saving = false;
+        outcome
+    }
+
+    fn save_changes(&self, write: impl FnOnce(&[u8]) -> Result<()>) -> Result<()> {
         let ranges = self.ranges();
         let pass = self.state.lock().scrub.pass.clone();
         let is_empty = ranges.is_empty() && pass.is_none();

@@ -8,7 +8,7 @@ use crate::disk::is_device_error;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::damage::{DamageCause, DamagedRange, Witness};
 use crate::log::sectors::{Limit, Sectors};
-use crate::log::{FailedFile, Log};
+use crate::log::{FailedFile, Log, LogState};
 use crate::record::{
     Content, MessageView, PADDING_BYTES, SIZE_PREFIX_BYTES, Search, check_size, classify,
     is_padding,
@@ -40,7 +40,8 @@ pub(crate) enum Effort {
 /// the valid ones that begin there, and lists the others. No record has to begin at the start.
 ///
 /// # Errors
-/// Those of a segment that is gone, offline or wholly unreadable. The list is unchanged then.
+/// Those of a segment that is gone, offline or wholly unreadable. In the last case, all its
+/// records are listed, unless its disk fails too.
 pub fn examine(
     log: &Log,
     positions: Range<Position>,
@@ -67,11 +68,9 @@ pub(crate) fn examine_with(
         return Ok(positions.end);
     }
     examiner.witness = log.damage.witness.get().and_then(Weak::upgrade);
-    let (mut examined, mut found) = examiner.run(positions, visit).inspect_err(|_| {
-        if let Some(peers) = log.damage.peers.get() {
-            peers.add_failed(FailedFile::Segment(examiner.base));
-        }
-    })?;
+    let outcome = examiner.run(positions, visit);
+    let (mut examined, mut found) =
+        outcome.inspect_err(|error| note_failure(log, &examiner, error))?;
     // A good page in the cache may hide a bad one on the device.
     if effort != Effort::Scrub && log.damage.has_any_in(&examined) {
         examiner.bypass_cache(log);
@@ -90,6 +89,11 @@ pub(crate) fn examine_with(
         let kind = if is_replaced { ErrorKind::Unresponsive } else { ErrorKind::Offline };
         return Err(Error::new(kind, text).at(segment.path()));
     }
+    let snapshot = log.snapshot();
+    found.retain(|range| {
+        range.cause != DamageCause::Corrupt
+            || snapshot.end_of_unflushed(range.positions.start).is_none()
+    });
     found.dedup_by(|next, range| {
         let is_adjacent = range.positions.end >= next.positions.start;
         if is_adjacent {
@@ -116,6 +120,25 @@ pub(super) fn read_around(
     examiner.part.start = positions.start - examiner.base;
     let (examined, found) = examiner.run(positions, visit)?;
     Ok((examined.end, found))
+}
+
+/// Has a file healed as a whole, if its death explains the `error` of an examination.
+fn note_failure(log: &Log, examiner: &Examiner, error: &Error) {
+    let Examiner { sectors, base, part, .. } = examiner;
+    if let Some(peers) = log.damage.peers.get() {
+        return peers.add_failed(FailedFile::Segment(*base));
+    }
+    let positions = *base + part.start..*base + part.end;
+    let whole = DamagedRange { positions: positions.clone(), cause: DamageCause::Unreadable };
+    if matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline)
+        // Another process may have moved or deleted the file.
+        && !log.status.is(LogState::ReadOnly)
+        && log.damage.find(positions.start).as_ref() != Some(&whole)
+        && sectors.is_dead()
+    {
+        log::warn!("no record of a segment can be read: {error}");
+        log.damage.replace(&positions, &[whole], sectors.segment.len_bytes());
+    }
 }
 
 /// Returns the store time of the first record that the opening has found, if that can be read.
@@ -149,7 +172,7 @@ pub fn is_damage_at(log: &Log, position: Position, error: &Error) -> bool {
 
 /// A walk over the records of one file that no damage stops. Plain numbers are offsets in the file.
 pub(super) struct Examiner {
-    sectors: Sectors,
+    pub(super) sectors: Sectors,
     base: Position,
     /// The part that should have records.
     part: Range<u64>,

@@ -98,15 +98,47 @@ pub(super) fn remove_later(log: &Log, failed: &Segment) {
 /// Copies the prefix of a segment from its `old` file, and deletes that. Returns false if the log
 /// no longer lacks it. Requires: the directories do not change meanwhile.
 pub(crate) fn complete_prefix(log: &Log, base: Position, old: &OldFile) -> Result<bool> {
-    let is_complete = fill_prefix(log, base, |segment, _| {
-        old.complete(&log.directories, segment)?;
+    let is_complete = fill_prefix(log, base, |segment, prefix| {
+        old.complete(&log.directories, segment, prefix)?;
         log.left_behind.keep_only(&old.torn);
         Ok(())
     })?;
-    if let Some(file) = old.segment.as_ref().filter(|file| is_complete && file.is_writable()) {
+    let Some(file) = old.segment.as_ref().filter(|_| is_complete) else { return Ok(is_complete) };
+    let drives = log.directories.drives();
+    if !old.unreadable.is_empty() {
+        log.damage.doubt_all();
+        suspect_unreadable(log, old);
+        if file.is_writable()
+            && let Err(error) = drives.keep_old_file(file.directory(), file.path())
+        {
+            log::warn!("cannot set the old file of a segment aside: {error}");
+        }
+    } else if file.is_writable() {
         remove(log, file);
     }
-    Ok(is_complete)
+    Ok(true)
+}
+
+/// Has the prefix of the segment at `base` read from its `old` file, or makes it offline again.
+pub(crate) fn use_old_file(log: &Log, base: Position, old: Option<&OldFile>) {
+    let mut segments = log.segments.write();
+    let Some(mut prefix) = segments.prefix_at(base).cloned() else { return };
+    prefix.state = match (prefix.state, old.and_then(|old| old.segment.clone())) {
+        (PrefixState::Offline, Some(file)) => PrefixState::InOldFile(file),
+        (PrefixState::InOldFile(_), None) => PrefixState::Offline,
+        (state, _) => state,
+    };
+    segments.set_prefix(base, Some(prefix));
+    drop(segments);
+    if let Some(old) = old {
+        suspect_unreadable(log, old);
+    }
+}
+
+fn suspect_unreadable(log: &Log, old: &OldFile) {
+    for records in &old.unreadable {
+        log.damage.suspect(records.clone());
+    }
 }
 
 /// Has `write` put its prefix into the segment at `base`, and returns true, if the log lacks that.

@@ -4,21 +4,14 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::Removal;
+use crate::directory::{OldFiles, Removal};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::segment::name::{is_moving, segment_name};
+use crate::log::Log;
 use crate::log::failed_files::{fill_prefix, has_prefix};
-use crate::log::relocate::{finish_move, keep_old_file, link_and_install};
-use crate::log::{Log, copy_prefix};
-
-/// What becomes of the other files of a segment that gets a new one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OldFiles {
-    Delete,
-    /// They may have bytes that the new one lacks.
-    SetAside,
-}
+use crate::log::prefix::{copy_prefix, read_mapped};
+use crate::log::relocate::{finish_move, link_and_install};
 
 /// Replaces invalid bytes of `segment` durably, if it still has this number of `rewrites`.
 pub(crate) fn overwrite(
@@ -65,23 +58,24 @@ pub(crate) fn switch_to(
             if old.is_some_and(|old| old.path() == found.path) {
                 return Ok(false);
             }
-            keep_old_file(log, found.directory, &found.path)?;
+            drives.keep_old_file(found.directory, &found.path)?;
         }
     }
     if !link_and_install(log, new, old)? {
         return Ok(false);
     }
     log.segments.write().set_prefix(base, None);
+    // At once, because the move is not completed while any directory is missing.
     if old_files == OldFiles::SetAside {
         for found in drives.files_in(base, |id| drives.is_writable(id))? {
             if found.path != new.path()
-                && let Err(error) = keep_old_file(log, found.directory, &found.path)
+                && let Err(error) = drives.keep_old_file(found.directory, &found.path)
             {
                 log::warn!("cannot keep the old file of a segment: {error}");
             }
         }
     }
-    if let Err(error) = finish_move(log, new, None) {
+    if let Err(error) = finish_move(log, new, None, old_files) {
         log::debug!("{} keeps its temporary name for now: {error}", new.path().display());
     }
     Ok(true)
@@ -94,7 +88,8 @@ pub(crate) fn replace_prefix(log: &Log, draft: &Arc<Segment>, end: Position) -> 
     awaited.retain(|row| log.saved.has_failed(row.id, base) && has_prefix(log, row.id, base));
     let is_replaced = fill_prefix(log, base, |segment, prefix| {
         awaited.retain(|row| row.id != segment.directory());
-        copy_prefix(&log.directories, draft, segment, end..end)?;
+        let mut read = |bytes| read_mapped(&log.directories, draft, bytes);
+        copy_prefix(&log.directories, &mut read, segment, prefix, end..end)?;
         if !prefix.is_lost() {
             log.left_behind.keep_only(&(prefix.range.end..prefix.range.end));
         }

@@ -6,18 +6,21 @@
 //!
 //! If the prefix has records that were never flushed, the old file may return *torn*. The range
 //! from its first missing record on then keeps fillers for good (decision 118).
+//!
+//! An old file with a bad sector stays in use until it is healed, or an operator gives it up.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::{Directories, set_aside};
-use crate::disk::{File, PAGE_BYTES};
+use crate::directory::Directories;
+use crate::disk::{File, PAGE_BYTES, is_device_error};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{MARKER_BYTES, Prefix, RecordBuffer, Segment, SegmentList};
-use crate::log::Log;
+use crate::log::examine::Examiner;
 use crate::log::fill::{MIN_FILLER_BYTES, filler, stamped_filler};
 use crate::log::recover::{CHUNK_BYTES, Scan, search};
+use crate::log::{DamageCause, DamagedRange, Log, SPOILED_HEAD, Sectors};
 use crate::record::{Content, MessageView, PADDING_BYTES, Stamp, padding};
 
 /// The usual length of a filler. Even the last one stays below RocketMQ's limit for a message.
@@ -102,6 +105,10 @@ pub(crate) struct OldFile {
     pub(crate) segment: Option<Arc<Segment>>,
     /// The last records of the prefix, which have never reached the disk. It is usually empty.
     pub(crate) torn: Range<Position>,
+    /// The records that a copy would lack, although they may become readable again.
+    pub(crate) unreadable: Vec<Range<Position>>,
+    /// Set if the file has to be read around its bad sectors.
+    sectors: Option<Sectors>,
     is_intact: bool,
 }
 
@@ -109,7 +116,7 @@ impl OldFile {
     /// Reads the `prefix` that `copy` lacks, so that its fillers stay valid while the old disk
     /// fails. Returns `None` if no directory has it.
     pub(crate) fn find(
-        directories: &Directories,
+        directories: &Arc<Directories>,
         copy: &Segment,
         prefix: &Prefix,
     ) -> Result<Option<Self>> {
@@ -121,51 +128,126 @@ impl OldFile {
         let mut files = directories.drives().files_in(copy.base(), is_source)?;
         files.retain(|found| found.len > 0);
         let Some(found) = files.pop() else {
-            let absent = Self { segment: None, torn: prefix.range.clone(), is_intact: false };
+            let absent = Self::new(None, prefix.range.clone());
             return Ok((prefix.may_lack_file() && was_back && is_back()).then_some(absent));
         };
         let segment = directories.segment(found);
-        let durable_end = end_of_records(directories, &segment, copy.base()..prefix.durable_end)?;
-        let end = end_of_records(directories, &segment, prefix.unflushed())?;
-        let torn = end.min(prefix.range.end)..prefix.range.end;
-        let is_intact = durable_end == prefix.durable_end && torn.is_empty();
-        Ok(Some(Self { segment: Some(segment), torn, is_intact }))
+        let sectors = Sectors::new(directories, &segment);
+        // A dead disk still returns its holes and its cached pages.
+        let has_working_disk = || {
+            let last = (prefix.durable_end - copy.base()).checked_sub(1);
+            directories.is_readable(segment.directory())
+                || last.is_some_and(|last| sectors.device_has(0) || sectors.device_has(last))
+        };
+        match Self::scan(directories, &segment, prefix) {
+            Err(error) if is_device_error(&error) && has_working_disk() => {}
+            Ok(_) if prefix.is_inferred => {}
+            outcome => return outcome.map(Some),
+        }
+        Self::examine(sectors, prefix).map(Some)
     }
 
-    /// Puts the prefix into `copy`, after which this file is no longer needed. Requires: the copy
+    fn new(segment: Option<&Arc<Segment>>, torn: Range<Position>) -> Self {
+        let segment = segment.cloned();
+        Self { segment, torn, unreadable: Vec::new(), sectors: None, is_intact: false }
+    }
+
+    fn scan(directories: &Directories, segment: &Arc<Segment>, prefix: &Prefix) -> Result<Self> {
+        let durable_end = end_of_records(directories, segment, segment.base()..prefix.durable_end)?;
+        let end = end_of_records(directories, segment, prefix.unflushed())?;
+        let torn = end.min(prefix.range.end)..prefix.range.end;
+        let is_intact = durable_end == prefix.durable_end && torn.is_empty();
+        Ok(Self { is_intact, ..Self::new(Some(segment), torn) })
+    }
+
+    /// Like [`OldFile::scan`], around bad sectors.
+    fn examine(sectors: Sectors, prefix: &Prefix) -> Result<Self> {
+        let Range { start, end } = prefix.range;
+        let mut old = Self::new(Some(&sectors.segment), end..end);
+        let mut examiner = Examiner::new(sectors, start..end + PADDING_BYTES);
+        let (_, found) = examiner.run(&prefix.range, &mut |_| {})?;
+        for DamagedRange { positions, cause } in found {
+            let positions = positions.start..positions.end.min(end);
+            if cause == DamageCause::Unreadable || prefix.is_inferred {
+                old.unreadable.push(positions);
+            } else if prefix.durable_end < positions.end {
+                old.torn.start = positions.start.max(prefix.durable_end);
+                break;
+            }
+        }
+        Ok(Self { sectors: Some(examiner.sectors), ..old })
+    }
+
+    /// Returns the bytes that the copy gets at these offsets.
+    fn read(&self, directories: &Directories, range: Range<u64>) -> Result<Vec<u8>> {
+        let Some(old) = &self.segment else { return Ok(Vec::new()) };
+        let Some(known) = &self.sectors else { return read_mapped(directories, old, range) };
+        let mut sectors = known.clone();
+        let mut bytes = sectors.read(range.clone())?;
+        if sectors.bad != known.bad {
+            let error = Error::new(ErrorKind::Io, "further sectors have become unreadable");
+            return Err(error.at(old.path()).with_offset(range.start));
+        }
+        for records in &self.unreadable {
+            overlay(&mut bytes, range.start, records.start - old.base(), &SPOILED_HEAD);
+        }
+        Ok(bytes)
+    }
+
+    /// Puts the `prefix` into `copy`, after which this file is no longer needed. Requires: the copy
     /// does not move meanwhile.
-    pub(crate) fn complete(&self, directories: &Directories, copy: &Arc<Segment>) -> Result<()> {
-        let drives = directories.drives();
+    pub(crate) fn complete(
+        &self,
+        directories: &Directories,
+        copy: &Arc<Segment>,
+        prefix: &Prefix,
+    ) -> Result<()> {
+        let mut read = |range| self.read(directories, range);
         let Some(old) = &self.segment else {
-            return copy_prefix(directories, copy, copy, self.torn.clone());
+            return copy_prefix(directories, &mut read, copy, prefix, self.torn.clone());
         };
         let end = self.torn.end;
-        let following = record_at(directories, old, end)?;
+        let following = if self.is_intact { record_at(directories, old, end)? } else { None };
         let has_diverged = following.is_some() && following != record_at(directories, copy, end)?;
-        let is_cut = self.torn.is_empty() && cuts_padding(directories, old, end)?;
+        let is_cut = self.torn.is_empty() && cuts_padding(&mut read, old, end)?;
         let torn = if is_cut { copy.end()..copy.end() } else { self.torn.clone() };
-        copy_prefix(directories, old, copy, torn)?;
+        copy_prefix(directories, &mut read, copy, prefix, torn)?;
         log::info!("the first records of {} are back", copy.path().display());
         // A corrupt record is repaired like any other one, and must not hide the rest.
-        if has_diverged || !self.is_intact {
-            let disk = drives.disk_of(old.directory());
-            let path = old.path().to_owned();
-            let saved = drives.call(old.directory(), move || set_aside(disk.as_ref(), &path))?;
-            log::warn!(
-                "saved an old file that has corrupt or replaced records: {}",
-                saved.display()
-            );
+        if self.unreadable.is_empty() && (has_diverged || !self.is_intact) {
+            directories.drives().keep_old_file(old.directory(), old.path())?;
         }
         Ok(())
     }
 }
 
-/// Replaces the prefix of `target` durably: by the bytes of `source` before `torn`, and by new
-/// fillers in that range, with which the prefix ends.
-pub(crate) fn copy_prefix(
+/// Returns the bytes at some offsets of a file.
+type ReadBytes<'a> = dyn FnMut(Range<u64>) -> Result<Vec<u8>> + 'a;
+
+/// Reads from the mapping of `segment`. Gives up if its disk hangs.
+pub(super) fn read_mapped(
     directories: &Directories,
-    source: &Arc<Segment>,
+    segment: &Arc<Segment>,
+    range: Range<u64>,
+) -> Result<Vec<u8>> {
+    let segment = Arc::clone(segment);
+    directories.drives().call_to_read(segment.directory(), move || segment.map()?.read_chunk(range))
+}
+
+/// Copies `bytes` to the offset `at` of a file, as far as that is in its `chunk` at `start`.
+fn overlay(chunk: &mut [u8], start: u64, at: u64, bytes: &[u8]) {
+    for offset in at.max(start)..(start + chunk.len() as u64).min(at + bytes.len() as u64) {
+        chunk[(offset - start) as usize] = bytes[(offset - at) as usize];
+    }
+}
+
+/// Replaces the `prefix` of `target` durably: by the bytes of `read` before `torn`, and by new
+/// fillers in that range, with which the prefix ends.
+pub(super) fn copy_prefix(
+    directories: &Directories,
+    read: &mut ReadBytes<'_>,
     target: &Arc<Segment>,
+    prefix: &Prefix,
     torn: Range<Position>,
 ) -> Result<()> {
     let drives = directories.drives();
@@ -178,18 +260,15 @@ pub(crate) fn copy_prefix(
     // A padding may reach into the one that the copy got at its last position.
     let end =
         fillers.iter().map(|(at, edge)| *at + edge.len() as u64).fold(torn.end, Position::max);
-    let marker = 0..MARKER_BYTES.min(end - base);
+    // The system would read a bad sector in order to write a part of it.
+    let marker_bytes = if prefix.is_inferred { PAGE_BYTES } else { MARKER_BYTES };
+    let marker = 0..marker_bytes.min(end - base);
     for bytes in chunks(marker.end..end - base).into_iter().chain([marker]) {
-        let read = Arc::clone(source);
         let wanted = bytes.start..(torn.start - base).clamp(bytes.start, bytes.end);
-        let mut chunk =
-            drives.call_to_read(source.directory(), move || read.map()?.read_chunk(wanted))?;
+        let mut chunk = read(wanted)?;
         chunk.resize((bytes.end - bytes.start) as usize, 0);
         for (position, edge) in &fillers {
-            let at = *position - base;
-            for offset in at.max(bytes.start)..bytes.end.min(at + edge.len() as u64) {
-                chunk[(offset - bytes.start) as usize] = edge[(offset - at) as usize];
-            }
+            overlay(&mut chunk, bytes.start, *position - base, edge);
         }
         let written = Arc::clone(target);
         drives.call(target.directory(), move || {
@@ -201,14 +280,11 @@ pub(crate) fn copy_prefix(
 }
 
 /// Returns true if `end` is the last position for a padding, and within the head of the real one.
-fn cuts_padding(directories: &Directories, old: &Arc<Segment>, end: Position) -> Result<bool> {
+fn cuts_padding(read: &mut ReadBytes<'_>, old: &Segment, end: Position) -> Result<bool> {
     if end + PADDING_BYTES != old.end() {
         return Ok(false);
     }
-    let last = old.len_bytes() - 2 * PADDING_BYTES..old.len_bytes();
-    let read = Arc::clone(old);
-    let bytes =
-        directories.drives().call_to_read(old.directory(), move || read.map()?.read_chunk(last))?;
+    let bytes = read(old.len_bytes() - 2 * PADDING_BYTES..old.len_bytes())?;
     let begins_at = |at: usize| bytes[at..].starts_with(&padding((bytes.len() - at) as u32));
     Ok((1..PADDING_BYTES as usize).any(begins_at))
 }

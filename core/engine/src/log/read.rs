@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
-use crate::disk::{Hint, PAGE_BYTES, PinnedMap, Slice, is_out_of_resources, refresh_guard};
+use crate::disk::{
+    Hint, PAGE_BYTES, PinnedMap, Slice, is_device_error, is_out_of_resources, refresh_guard,
+};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, SHORT_RECORD_BYTES, Segment, SegmentList};
 use crate::log::{DamageList, Log, LogState};
@@ -417,7 +419,8 @@ impl LogReader {
         let (segment, range) = self.file_at(position)?;
         let segment = Arc::clone(segment);
         let map = segment.map().inspect_err(|error| {
-            if error.kind() == ErrorKind::Corrupt || self.can_repair() {
+            let is_bad_file = matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline);
+            if is_bad_file || is_device_error(error) || self.can_repair() {
                 self.suspect(position);
             }
         })?;

@@ -14,14 +14,14 @@ use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::report::path_text;
 use crate::base::watermark::Published;
-use crate::disk::{Access, File, HEAD_BYTES, Map, is_out_of_resources};
+use crate::disk::{Access, HEAD_BYTES, Map, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{RecordBuffer, Segment, SegmentList, increment_end};
-use crate::record::{
-    Content, Damage, MessageView, PADDING_BYTES, POSITION, SIZE_PREFIX_BYTES, Search,
+use crate::files::segment::{
+    RecordBuffer, Segment, SegmentList, increment_end, search_map, written_chunks,
 };
+use crate::record::{Content, Damage, MessageView, PADDING_BYTES, POSITION};
 
-/// Bytes that are searched before the file system is queried again for the next data.
+/// Bytes that are read at a time.
 pub(super) const CHUNK_BYTES: u64 = 1024 * 1024;
 /// After a power failure, each sector of this length has what it contained at some moment.
 const SECTOR_BYTES: u64 = 512;
@@ -336,53 +336,10 @@ fn find_record(segment: &Arc<Segment>, from: Position) -> Result<Option<Position
     search(segment, &chunks?)
 }
 
-/// Returns the ranges of the chunks for which the file system has data. Ranges that were never
-/// written are skipped: reading them would create up to a gigabyte of zero pages per segment. The
-/// whole file is queried before any of it is touched, because the system reads ahead, and the pages
-/// it reads then count as data. Chunks are aligned, so that none spans two increments.
-pub(super) fn written_chunks(file: &dyn File, mut from: u64) -> Result<Vec<Range<u64>>> {
-    let mut chunks = Vec::new();
-    while let Some(chunk) = file.next_data(from)? {
-        let increment_end = increment_end(chunk + 1, file.len_bytes());
-        from = (chunk + 1).next_multiple_of(CHUNK_BYTES).min(increment_end);
-        chunks.push(chunk..from);
-    }
-    Ok(chunks)
-}
-
-/// Returns the position of the first valid record or padding that begins in one of the `chunks` of
-/// `segment`. Reads nothing after the last one, because a full tmpfs cannot read a hole.
+/// Calls [`search_map`] for `segment`.
 pub(super) fn search(segment: &Arc<Segment>, chunks: &[Range<u64>]) -> Result<Option<Position>> {
-    let Some(&Range { end, .. }) = chunks.last() else { return Ok(None) };
-    let map = segment.map()?;
-    let mut allowance = chunks.len() as u64 * CHUNK_BYTES;
-    let mut buffer = RecordBuffer::default();
-    for (number, chunk) in chunks.iter().enumerate() {
-        // A header may continue in the next chunk.
-        let copied_end = match chunks.get(number + 1) {
-            Some(next) if next.start == chunk.end => next.end.min(chunk.end + SIZE_PREFIX_BYTES),
-            _ => chunk.end,
-        };
-        let position = segment.base() + chunk.start;
-        let search = Search {
-            bytes: &map.read_chunk(chunk.start..copied_end)?,
-            position: position.get(),
-            within: (chunk.end - chunk.start) as usize,
-            left: segment.end() - position,
-            readable: end - chunk.start,
-        };
-        let mut outcome = Ok(true);
-        let found = search.run(&mut allowance, |distance| {
-            let at = position + distance as u64;
-            let content = buffer.classify(&map, at - segment.base()..end, at.get());
-            outcome = content.map(|content| matches!(content, Content::Record(_)));
-            // An error ends the search too.
-            !matches!(outcome, Ok(false))
-        });
-        outcome?;
-        if let Some(distance) = found {
-            return Ok(Some(position + distance as u64));
-        }
+    if chunks.is_empty() {
+        return Ok(None);
     }
-    Ok(None)
+    search_map(&*segment.map()?, segment.base(), chunks)
 }

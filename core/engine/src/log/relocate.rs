@@ -3,12 +3,11 @@
 //! `directory/moving.rs` describes how the copy replaces the old file. No step holds a lock of the
 //! log while it waits for a disk.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
-use crate::directory::{Directories, Removal, set_aside};
+use crate::directory::{Directories, OldFiles, Removal};
 use crate::disk::{HEAD_BYTES, is_device_error};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
@@ -17,7 +16,7 @@ use crate::log::Log;
 use crate::log::copy::{CopyError, CopyResult, SegmentCopy};
 use crate::log::examine::Examiner;
 use crate::log::failed_files::{self, ClearError};
-use crate::log::sectors::{MAX_LOCATED_BYTES, Sectors};
+use crate::log::sectors::{MAX_LOCATED_BYTES, SPOILED_HEAD, Sectors};
 
 /// How often bad sectors are read again after the rest is copied: at once, and then after pauses.
 const RETRIES: u32 = 4;
@@ -27,9 +26,6 @@ const PATIENCE_MS: i64 = 3000;
 
 /// If more than one in so many bytes of a segment are unreadable, its disk fails as a whole.
 const BAD_SHARE: u64 = 8;
-
-/// Replaces the head of a record that lacks bytes in the copy. Its size is negative.
-pub(crate) const SPOILED_HEAD: [u8; HEAD_BYTES] = *b"\xff\xff\xff\xffLEFT";
 
 /// What a move does about sectors that stay unreadable (decision 119).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -194,7 +190,12 @@ impl Relocation {
         Ok(())
     }
 
-    /// Has the damage of the copy listed, and keeps the old file, which a tool may still rescue.
+    /// Returns true if the copy lacks sectors that could not be read.
+    pub(crate) fn lacks_bytes(&self) -> bool {
+        !self.sectors.bad.is_empty()
+    }
+
+    /// Has the damage of the copy listed.
     fn leave_bad_sectors(&self, log: &Log) {
         let source = &self.copy.source;
         log.damage.doubt_all();
@@ -203,9 +204,6 @@ impl Relocation {
         }
         let bytes = self.sectors.bad_bytes();
         log::warn!("{} has moved without {bytes} unreadable bytes", source.path().display());
-        if let Err(error) = keep_old_file(log, source.directory(), source.path()) {
-            log::warn!("cannot keep its old file: {error}");
-        }
     }
 
     /// Replaces the segment with its complete copy. Returns false if it was deleted or healed
@@ -221,12 +219,17 @@ impl Relocation {
         if is_healed || !link_and_install(log, target, Some(source))? {
             return Ok(false);
         }
-        if !self.sectors.bad.is_empty() {
+        let old_files = if self.lacks_bytes() {
             self.leave_bad_sectors(log);
-        }
+            OldFiles::SetAside
+        } else if is_moving(source.path()) {
+            old_files_of(log, source)
+        } else {
+            OldFiles::Delete
+        };
         // A segment whose last move is not complete may have old files anywhere.
         let only_source = if is_moving(source.path()) { None } else { Some(source.directory()) };
-        if let Err(error) = finish_move(log, target, only_source) {
+        if let Err(error) = finish_move(log, target, only_source, old_files) {
             log::info!("{} keeps its temporary name for now: {error}", target.path().display());
         }
         Ok(true)
@@ -252,12 +255,17 @@ pub(crate) fn is_spoiled(segments: &SegmentList, position: Position) -> Result<b
         && head == SPOILED_HEAD)
 }
 
-/// Deletes the old files of a segment that was moved, and gives it its final name. See
+/// Removes the old files of a segment that was moved, and gives it its final name. See
 /// `Drives::finish_move`. Requires: no other thread moves segments.
-pub(crate) fn finish_move(log: &Log, moved: &Arc<Segment>, source: Option<u64>) -> Result<()> {
+pub(crate) fn finish_move(
+    log: &Log,
+    moved: &Arc<Segment>,
+    source: Option<u64>,
+    old_files: OldFiles,
+) -> Result<()> {
     let directory = moved.directory();
     let base = moved.base();
-    let path = log.directories.drives().finish_move(directory, base, source)?;
+    let path = log.directories.drives().finish_move(directory, base, source, old_files)?;
     let allocated = moved.allocated_bytes();
     let location = SegmentLocation { base, len: moved.len_bytes(), allocated, path, directory };
     let renamed = log.directories.segment(location);
@@ -281,14 +289,10 @@ pub(super) fn link_and_install(
     Ok(install_or_remove(log, new, old))
 }
 
-/// Sets a file of the directory `id` aside, where the healer still finds it.
-pub(super) fn keep_old_file(log: &Log, id: u64, path: &Path) -> Result<()> {
-    let drives = log.directories.drives();
-    let disk = drives.disk_of(id);
-    let path = path.to_owned();
-    let kept = drives.call(id, move || set_aside(disk.as_ref(), &path))?;
-    log::warn!("the old file of a segment is kept as {}", kept.display());
-    Ok(())
+/// Returns what becomes of the files that an earlier move of `moved` has left.
+pub(crate) fn old_files_of(log: &Log, moved: &Segment) -> OldFiles {
+    let may_lack_bytes = log.damage.may_have_any_in(&(moved.base()..moved.end()));
+    if may_lack_bytes { OldFiles::SetAside } else { OldFiles::Delete }
 }
 
 /// Like [`Log::install`]. If retention has deleted `old`, deletes the file of `new` too.

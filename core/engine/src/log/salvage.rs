@@ -7,8 +7,8 @@ use std::sync::Arc;
 use crate::base::offsets::Position;
 use crate::disk::{Disk, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Segment, SegmentList};
-use crate::log::recover::{CHUNK_BYTES, Scan, written_chunks};
+use crate::files::segment::{Segment, SegmentList, written_chunks};
+use crate::log::recover::{CHUNK_BYTES, Scan};
 use crate::record::{MessageView, PADDING_BYTES};
 
 /// Saves all whole records at or after `end` to a new file in `dir`, one after the other. Returns

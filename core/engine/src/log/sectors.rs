@@ -1,12 +1,15 @@
 //! Reads a segment around its bad sectors, and tells those from a disk that fails as a whole.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::base::offsets::Position;
 use crate::directory::Directories;
-use crate::disk::{PAGE_BYTES, is_device_error};
+use crate::disk::{HEAD_BYTES, PAGE_BYTES, is_device_error};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
+use crate::files::segment::name::parse_segment_file;
 use crate::log::damage::overlap;
 use crate::log::{LogState, Status};
 
@@ -15,6 +18,9 @@ const SAMPLES: u64 = 8;
 
 /// After so many bad bytes, a read that fails is no longer repeated sector by sector.
 pub(super) const MAX_LOCATED_BYTES: u64 = 4 << 20;
+
+/// Replaces the head of a record that lacks bytes in the copy. Its size is negative.
+pub(crate) const SPOILED_HEAD: [u8; HEAD_BYTES] = *b"\xff\xff\xff\xffLEFT";
 
 /// When reading is given up, with the error `Unresponsive`. Times are steady ones.
 #[derive(Clone, Debug)]
@@ -124,6 +130,25 @@ impl Sectors {
         Ok(recovered)
     }
 
+    /// Returns true if the file has vanished or no sample of it can be read, although its directory
+    /// works.
+    pub(super) fn is_dead(&self) -> bool {
+        let Ok(bases) = list_bases(&self.directories, self.segment.directory()) else {
+            return false;
+        };
+        let fresh = Self { bad: Vec::new(), ..self.clone() };
+        let mut samples = fresh.samples(self.segment.len_bytes());
+        let is_dead = !bases.contains(&self.segment.base())
+            || samples.all(|outcome| outcome.is_err_and(|error| is_device_error(&error)));
+        is_dead && !self.segment.is_moved()
+    }
+
+    /// Returns true if the device itself returns the byte at `at`, which must not be in a hole.
+    pub(super) fn device_has(&self, at: u64) -> bool {
+        let uncached = Self { uncached_end: at + 1, ..self.clone() };
+        matches!(uncached.read_exactly(at..at + 1), Ok(Ok(_)))
+    }
+
     /// Fails unless the limit allows to read `len` more bytes.
     fn spend(&mut self, len: u64) -> Result<()> {
         let now_ms = self.directories.clock().steady_ms();
@@ -186,4 +211,20 @@ impl Sectors {
             }
         })
     }
+}
+
+/// Returns the bases of the segments of which the directory `id` has a file.
+///
+/// # Errors
+/// `Offline` if it is missing or hangs, or an error of its disk.
+pub(crate) fn list_bases(directories: &Directories, id: u64) -> Result<BTreeSet<Position>> {
+    let drives = directories.drives();
+    let registry = directories.registry();
+    let Some(row) = registry.find(id).filter(|row| !row.is_missing() && !drives.hangs(id)) else {
+        return Err(Error::new(ErrorKind::Offline, "the directory is offline"));
+    };
+    let disk = drives.disk_of(id);
+    let dir = row.path.clone();
+    let entries = drives.call_to_read(id, move || disk.list(&dir))?;
+    Ok(entries.iter().filter_map(|entry| parse_segment_file(&entry.name)).collect())
 }

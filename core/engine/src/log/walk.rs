@@ -196,6 +196,10 @@ fn walk_records(
 
 /// Has the record at `position` examined, and returns its error.
 pub(crate) fn corrupt_at(reader: &LogReader, position: Position) -> Error {
+    if let Some(end) = reader.snapshot().end_of_unflushed(position) {
+        let error = Error::new(ErrorKind::Gone, "the records have never reached their disk");
+        return error.with_offset(position.get()).with_range(position.get()..end.get());
+    }
     reader.suspect(position);
     let path = reader.snapshot().find(position).map(|segment| segment.path().to_owned());
     Error::new(ErrorKind::Corrupt, "no valid record at this position of the log")

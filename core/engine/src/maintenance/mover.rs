@@ -18,10 +18,12 @@ use crate::directory::retention::{Directory, Move, MovePlanner};
 use crate::disk::Deadline;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step, sleep};
+use crate::engine::damage::{load_damage, review_damage, save_damage};
+use crate::engine::torn::take_back_prefix;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
-use crate::files::segment::{Segment, SegmentList, last_store_ms};
-use crate::log::{BadSectors, CopyError, Relocation, finish_move};
+use crate::files::segment::{PrefixState, Segment, SegmentList, last_store_ms};
+use crate::log::{BadSectors, CopyError, Relocation, finish_move, old_files_of};
 use crate::options::{Role, millis};
 
 /// The fewest bytes that one step copies, however low the rate is.
@@ -471,6 +473,10 @@ impl Mover {
             if work.failed_targets.contains(&id) || !target.has_room(planned.len_bytes) {
                 continue;
             }
+            if let Err(error) = self.complete_for_drain(&source) {
+                work.fail_segment(planned.base, error);
+                return true;
+            }
             let prefix = self.engine.log.snapshot().prefix_at(planned.base).cloned();
             if prefix.as_ref().is_some_and(|prefix| !prefix.is_lost()) {
                 let text = "the first records of the segment are still on a disk that has failed";
@@ -493,6 +499,25 @@ impl Mover {
             }
             return true;
         }
+    }
+
+    /// Gives a segment of a draining directory what can be read of a damaged prefix.
+    fn complete_for_drain(&self, segment: &Segment) -> Result<()> {
+        let Engine { log, directories, .. } = &*self.engine;
+        let snapshot = log.snapshot();
+        let Some(prefix) = snapshot.prefix_at(segment.base()) else { return Ok(()) };
+        let role = directories.registry().find(segment.directory()).map(|row| row.role);
+        if let PrefixState::InOldFile(old) = &prefix.state
+            && role == Some(Role::Draining)
+            && log.damage.may_have_any_in(&prefix.range)
+            // Otherwise the old file could not be set aside.
+            && directories.drives().is_writable(old.directory())
+            && directories.is_readable(old.directory())
+        {
+            let _change = directories.begin_change()?;
+            take_back_prefix(&self.engine, prefix, BadSectors::LeaveBehind)?;
+        }
+        Ok(())
     }
 
     /// Returns the segment and the target of a move, unless they have changed since it was planned.
@@ -551,6 +576,11 @@ impl Mover {
     fn complete_move(&self, relocation: Relocation, planned: &Move) -> Result<()> {
         let engine = &self.engine;
         let copy = &relocation.copy;
+        if relocation.lacks_bytes() {
+            // After a crash, only this list keeps the old file from being deleted.
+            review_damage(engine);
+            save_damage(engine);
+        }
         // The target must not be removed from the store between the check and the switch.
         let is_moved = engine.directories.exclusively(|_| match self.resolve(planned) {
             Some((_, to)) if to.id == copy.target.directory() => relocation.finish(&engine.log),
@@ -574,10 +604,15 @@ impl Mover {
     fn finish_moves(&self) {
         let snapshot = self.engine.log.snapshot();
         for segment in self.finished(&snapshot).iter().filter(|segment| is_moving(segment.path())) {
+            load_damage(&self.engine);
+            if !self.engine.log.damage.is_loaded() {
+                return;
+            }
+            let old_files = old_files_of(&self.engine.log, segment);
             // The healer may give the segment another file, which must not be deleted.
             let Ok(_change) = self.engine.directories.begin_change() else { return };
             if !segment.is_moved()
-                && let Err(error) = finish_move(&self.engine.log, segment, None)
+                && let Err(error) = finish_move(&self.engine.log, segment, None, old_files)
             {
                 log::debug!("cannot complete the move of a segment yet: {error}");
                 // All segments that were healed from that disk wait for it.

@@ -326,8 +326,16 @@ impl<'a> Finder<'a> {
             return Ok(true);
         }
         self.oldest = position;
+        let may_be_torn = self.batch.reader.snapshot().end_of_unflushed(position).is_some();
         let span = match self.batch.reader.record(position) {
             Ok(Some(span)) => span,
+            Ok(None) if may_be_torn => return Ok(true),
+            // Its append was never durable, so the message is stored again.
+            Err(error)
+                if may_be_torn && self.goal == Goal::Ids && error.kind() == ErrorKind::Offline =>
+            {
+                return Ok(true);
+            }
             Ok(None) => {
                 self.batch.reader.suspect(position);
                 return Ok(expected.is_none());

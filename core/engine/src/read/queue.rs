@@ -15,7 +15,7 @@ use crate::index::consume_queue::{end_of_placeholders, end_of_unused};
 use crate::log::{DamagedRange, EntryName, FailedFile, LogReader, confirm_damage};
 use crate::options::OnDamage;
 use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, is_light_topic};
-use crate::record::MIN_RECORD_BYTES;
+use crate::record::{Content, MIN_RECORD_BYTES, classify};
 
 /// Reads a queue. The statuses are those of RocketMQ's `getMessage`.
 pub fn read_queue(
@@ -200,10 +200,16 @@ fn damage_of(
 ) -> Option<DamagedRange> {
     let may_be_damage = error.kind() == ErrorKind::Corrupt || is_device_error(error);
     // An error with a range must reach the caller, because later reads omit all of that range.
-    if !may_be_damage || error.range().is_some() || engine.log.raw().expects_repair() {
+    let may_be_damage = may_be_damage && error.range().is_none();
+    let may_have_vanished = error.kind() == ErrorKind::Offline;
+    if !may_be_damage && !may_have_vanished || engine.log.raw().expects_repair() {
         return None;
     }
     let (_, entry) = queue.next_entry(offset, offset + 1).ok()??;
+    if may_have_vanished {
+        // An examination could wait for a disk that hangs.
+        return engine.log.damage.find(entry.position);
+    }
     confirm_damage(&engine.log, entry.position)
 }
 
@@ -370,6 +376,13 @@ impl Batch {
             other => other?,
         };
         let record = self.reader.bytes(span);
+        // Its header may have reached the disk without the rest.
+        if self.reader.snapshot().end_of_unflushed(entry.position).is_some()
+            && !entry.is_placeholder()
+            && !matches!(classify(record, entry.position.get()), Content::Record(_))
+        {
+            return Ok(false);
+        }
         let is_match = matches_entry(record, entry) && self.has_offset(record, offset);
         let wanted = if is_match { is_wanted(record) } else { None };
         match wanted {

@@ -3,10 +3,12 @@
 //! Such a store writes no index entry before its record is durable, so a crash leaves no entry
 //! after the end of a queue, and recovery has nothing to remove.
 
+use crate::base::offsets::Position;
 use crate::engine::Engine;
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::Opener;
+use crate::log::{Log, is_spoiled};
 use crate::options::OnDamage;
 use crate::recovery::survey::Survey;
 
@@ -41,10 +43,18 @@ impl Opener for Engine {
                 match error.kind() {
                     ErrorKind::Gone => {}
                     ErrorKind::Corrupt if self.options.on_damage == OnDamage::Skip => {}
+                    ErrorKind::Corrupt if is_given_up(&self.log, &error)? => {}
                     _ => return Err(error),
                 }
             }
             Ok(self.log.start()..end)
         })
     }
+}
+
+/// Returns true if a drain has left the records behind that a walk has skipped with `error`. A node
+/// gets them from its peers instead.
+fn is_given_up(log: &Log, error: &Error) -> Result<bool> {
+    let Some(position) = error.offset().map(Position::new) else { return Ok(false) };
+    Ok(log.acks.acknowledged().is_none() && is_spoiled(&log.snapshot(), position)?)
 }

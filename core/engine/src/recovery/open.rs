@@ -16,8 +16,8 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
 use crate::directory::{
-    Registry, Removal, SavedWatermarks, apply_cuts, check_present, cut_missing, read_registry,
-    with_reserve, write_registry,
+    OldFiles, Registry, Removal, SavedWatermarks, apply_cuts, check_present, cut_missing,
+    read_registry, with_reserve, write_registry,
 };
 use crate::disk::slots::Slots;
 use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
@@ -30,8 +30,10 @@ use crate::engine::expirations::load_expirations;
 use crate::engine::torn::{forget_truncated, give_up_torn};
 use crate::engine::{Engine, Notifiers};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::name::is_moving;
 use crate::files::{
-    ABORT, ACKNOWLEDGED, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files,
+    ABORT, ACKNOWLEDGED, DAMAGE, FLOORS, LOCK, ignoring_bad_files, private_dir,
+    rebuilding_bad_files,
 };
 use crate::index::checkpoint::{Checkpoints, Floors, OffsetTable};
 use crate::index::consume_queue::backfill;
@@ -39,8 +41,8 @@ use crate::index::indexer::Indexer;
 use crate::index::key_index::KeyIndex;
 use crate::index::missing::Losses;
 use crate::log::{
-    Log, LogState, Recovered, Scan, Status, Stuck, WatermarksFile, WritePath, salvage,
-    truncate_where_possible,
+    Log, LogState, Recovered, Scan, Status, Stuck, WatermarksFile, WritePath, decode_damage,
+    salvage, truncate_where_possible,
 };
 use crate::options::{Durability, Options};
 use crate::read::retry_reading;
@@ -225,9 +227,32 @@ fn finish_copies(survey: &Survey) -> bool {
         edit(&mut saved);
         write_registry(survey.disk.as_ref(), &survey.root, &saved)
     };
-    let has_sealed = seal_returned(directories, &save, &|_| Ok(()));
+    let has_sealed = seal_returned(directories, &save, None);
     let has_completed = complete_prefixes(survey, &save);
-    directories.drives().finish_moves(&survey.inventory) || has_completed || has_sealed
+    finish_moves(survey) || has_completed || has_sealed
+}
+
+/// Completes the moves that an earlier process began. Returns true if a file was renamed.
+fn finish_moves(survey: &Survey) -> bool {
+    let mut moved = survey.snapshot.segments().to_vec();
+    moved.retain(|segment| is_moving(segment.path()));
+    if moved.is_empty() {
+        return false;
+    }
+    // After an error, the mover completes them.
+    let Ok(list) = survey.disk.read(&private_dir(&survey.root).join(DAMAGE)) else { return false };
+    let (damaged, _) = decode_damage(&list.unwrap_or_default()).unwrap_or_default();
+    let drives = survey.directories.drives();
+    let mut has_renamed = false;
+    for segment in moved {
+        let is_damaged = damaged.iter().any(|range| segment.covers(range.positions.start));
+        let old_files = if is_damaged { OldFiles::SetAside } else { OldFiles::Delete };
+        match drives.finish_move(segment.directory(), segment.base(), None, old_files) {
+            Ok(_) => has_renamed = true,
+            Err(error) => log::debug!("cannot complete the move of a segment yet: {error}"),
+        }
+    }
+    has_renamed
 }
 
 impl Survey {

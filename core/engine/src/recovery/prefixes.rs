@@ -34,7 +34,7 @@ pub(super) fn complete_prefixes(survey: &Survey, save: &SaveRegistry<'_>) -> boo
     is_changed
 }
 
-/// Copies one prefix, and returns its old file.
+/// Copies one prefix unless it has a bad sector, and returns its old file.
 fn complete(survey: &Survey, prefix: &Prefix, save: &SaveRegistry<'_>) -> Result<Option<OldFile>> {
     let copy = survey.snapshot.find(prefix.range.start).expect("a prefix has a segment");
     let Some(old) = OldFile::find(&survey.directories, copy, prefix)? else { return Ok(None) };
@@ -43,7 +43,10 @@ fn complete(survey: &Survey, prefix: &Prefix, save: &SaveRegistry<'_>) -> Result
         save(&|registry| registry.torn.push(torn.clone()))?;
         survey.directories.amend(|registry| registry.torn.push(torn));
     }
-    old.complete(&survey.directories, copy)?;
+    if !old.unreadable.is_empty() {
+        return Ok(None);
+    }
+    old.complete(&survey.directories, copy, prefix)?;
     Ok(Some(old))
 }
 

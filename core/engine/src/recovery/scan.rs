@@ -196,8 +196,8 @@ impl Survey {
                 break false;
             }
             // The log has continued after these records, which their old file may lack.
-            if let Some(prefix) = self.snapshot.prefix_at(at).filter(|one| one.durable_end <= at) {
-                scan.continue_at(prefix.range.end);
+            if let Some(end) = self.snapshot.end_of_unflushed(at) {
+                scan.continue_at(end);
                 continue;
             }
             let next = scan.next_record()?;

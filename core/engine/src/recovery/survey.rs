@@ -8,9 +8,9 @@ use std::sync::{Arc, OnceLock};
 use crate::base::offsets::Position;
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
-    drop_applied_cuts, drop_outdated_cuts, holds_segments, is_lost, manifest_watermarks,
-    read_registry, refuse_dledger_root, refuse_segment_directory, set_manifest_start, split_lists,
-    with_reserve,
+    drop_applied_cuts, drop_outdated_cuts, exempt_later_segments, holds_segments, is_lost,
+    manifest_watermarks, read_registry, refuse_dledger_root, refuse_segment_directory,
+    set_manifest_start, split_lists, with_reserve,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -302,7 +302,8 @@ impl Survey {
         }
         set_manifest_start(&directories, known.as_ref().map_or(Position::ZERO, |one| one.start));
         if let Some(saved) = &watermarks
-            && drop_outdated_cuts(&directories, &inventory, saved)?
+            && (drop_outdated_cuts(&directories, &inventory, saved)?
+                || exempt_later_segments(&directories, &inventory, saved)?)
         {
             inventory = directories.inventory(Some(saved))?;
         }

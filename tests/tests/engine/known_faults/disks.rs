@@ -13,7 +13,7 @@ use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
-    ROOT, TOPIC, append, bare_options, forget_end, open, options, survivors, try_append,
+    ROOT, TOPIC, append, bare_options, forget_end, open, options, try_append,
 };
 
 use super::{abandon, active_directory, trim_all, with_id};
@@ -101,19 +101,6 @@ fn a_reader_sees_later_messages_while_the_end_of_a_crash_is_offline() {
 }
 
 #[test]
-fn the_end_of_a_crash_returns_in_a_read_only_directory() {
-    let (machine, store, dir) = bridged();
-    store.set_role(&dir, Role::ReadOnly).unwrap();
-    store.close().unwrap();
-    machine.end_faults();
-    let store = machine.open(bare_options());
-    known_fault("unsealed-segment-stays-offline", survivors(&store).errors.is_empty());
-    store.set_role(&dir, Role::Draining).unwrap();
-    machine.probe_after(&store, 1000);
-    assert!(survivors(&store).errors.is_empty());
-}
-
-#[test]
 fn appends_continue_after_a_kill_without_the_active_directory_and_the_ceilings() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
@@ -198,22 +185,6 @@ fn appends_continue_although_two_disks_die_under_one_segment() {
         machine.shut_down_all(&dead);
     }
     known_fault("second-dead-disk-stops-appends", store.append_durable(&message).is_ok());
-}
-
-#[test]
-fn the_records_of_a_returned_disk_are_readable_beside_a_bad_sector() {
-    let machine = Machine::default();
-    let store = machine.open(options().segment_size(32 << 10));
-    append(&store, 0..60);
-    store.flush().unwrap();
-    let path = store.segments().unwrap().remove(0).path;
-    machine.shut_down(path.parent().unwrap());
-    append(&store, 60..61);
-    let bad_sector = Some((path, 8192));
-    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
-    machine.probe_after(&store, 60_000);
-    machine.probe_after(&store, 1000);
-    known_fault("bad-sector-keeps-a-prefix-offline", survivors(&store).numbers.contains(&0));
 }
 
 /// Has a command trim a store with many queues, whose root is then lost.

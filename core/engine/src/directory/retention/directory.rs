@@ -21,6 +21,8 @@ pub struct Directory {
     pub cut: Option<Position>,
     /// The number of its latest cut, even if that was applied, or 0. Each cut has a higher one.
     pub cut_number: u64,
+    /// The bases of its files that are newer than the cut, as the opening has found.
+    pub exempt_from_cut: Vec<Position>,
     /// Whether this is the store's root, which contains the consume queues and no segments.
     /// `clean_on` and `refuse_on` do not apply to it: its disk triggers cleaning and refusal by
     /// itself.
@@ -73,7 +75,7 @@ const MAX_SPARE_BYTES: u128 = 64 << 20;
 impl Directory {
     /// Returns true if its file for the segment at `base` is not a part of the log.
     pub(crate) fn is_cut(&self, base: Position) -> bool {
-        self.cut.is_some_and(|cut| cut <= base)
+        self.cut.is_some_and(|cut| cut <= base) && !self.exempt_from_cut.contains(&base)
     }
 
     /// Creates an online directory that was not probed yet, with the default thresholds.
@@ -85,6 +87,7 @@ impl Directory {
             role,
             cut: None,
             cut_number: 0,
+            exempt_from_cut: Vec::new(),
             is_root: false,
             thresholds: Thresholds::default(),
             device: 0,

@@ -52,6 +52,15 @@ impl SegmentList {
         self.prefixes().iter().find(|prefix| prefix.range.contains(&position))
     }
 
+    /// Returns the end of a prefix, if `position` is among its records that were never flushed.
+    /// Invalid bytes there are torn, and not corrupt.
+    #[inline]
+    #[must_use]
+    pub fn end_of_unflushed(&self, position: Position) -> Option<Position> {
+        let prefix = self.prefix_at(position)?;
+        if prefix.durable_end <= position { Some(prefix.range.end) } else { None }
+    }
+
     /// Sets what the file of the segment at `base` lacks, if there is such a segment.
     pub(crate) fn set_prefix(&mut self, base: Position, prefix: Option<Prefix>) {
         if self.find(base).is_none() {

@@ -6,6 +6,7 @@ mod growth;
 mod list;
 mod prefix;
 mod record_buffer;
+mod search;
 #[allow(clippy::module_inception)]
 mod segment;
 mod store_time;
@@ -20,5 +21,6 @@ pub(crate) use growth::{MAPPED_BYTES, increment_end};
 pub use prefix::is_filler;
 pub(crate) use prefix::{FILLER_TOPIC, MARKER_BYTES, Prefix, PrefixState, SHORT_FILLER_TOPIC};
 pub(crate) use record_buffer::{RecordBuffer, SHORT_RECORD_BYTES};
+pub(crate) use search::{search_map, written_chunks};
 pub(crate) use segment::FindMoved;
 pub(crate) use store_time::{is_dated_by_index, last_store_ms};

@@ -25,6 +25,8 @@ pub(crate) struct Prefix {
     /// The id of the directory of the old file, if it is known.
     pub(crate) source: Option<u64>,
     pub(crate) state: PrefixState,
+    /// The marker cannot be read, so the old file may never have had the last of these records.
+    pub(crate) is_inferred: bool,
 }
 
 /// Whether the records of a [`Prefix`] can be read.
@@ -34,14 +36,20 @@ pub(crate) enum PrefixState {
     Offline,
     /// They were abandoned.
     Lost,
-    /// The opening has found the old file, from which they are read until they are copied.
+    /// They are read from the old file until they are copied.
     InOldFile(Arc<Segment>),
 }
 
 impl Prefix {
     /// Returns a prefix of durable records that are offline.
     pub(crate) fn offline(range: Range<Position>, source: Option<u64>) -> Self {
-        Self { durable_end: range.end, range, source, state: PrefixState::Offline }
+        Self {
+            durable_end: range.end,
+            range,
+            source,
+            state: PrefixState::Offline,
+            is_inferred: false,
+        }
     }
 
     /// Returns the prefix that the `file` of the segment at `base` lacks, if any.

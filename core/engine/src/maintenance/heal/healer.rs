@@ -20,7 +20,7 @@ use crate::engine::losses::{LossList, forget_present, lost_gaps, without};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentLocation;
 use crate::index::missing::Restoration;
-use crate::log::{LogState, end_incomplete_segment, examine};
+use crate::log::{DamageCause, LogState, end_incomplete_segment, examine, list_bases};
 use crate::maintenance::cleaner::Cleaner;
 use crate::maintenance::loss::{fill_lost_offsets, offline_positions, report_losses};
 
@@ -41,9 +41,23 @@ pub fn heal(engine: &Engine, sources: &[&dyn Source]) -> Result<Restoration> {
 
 pub(super) fn current_needs(engine: &Engine) -> Result<Vec<Range<Position>>> {
     engine.directories.probe();
+    find_vanished_files(engine);
     review_damage(engine);
     report_losses(engine)?;
     Ok(needs(engine))
+}
+
+/// Lists the files that were deleted as damaged. No reader notices that while they are mapped.
+fn find_vanished_files(engine: &Engine) {
+    let snapshot = engine.log.snapshot();
+    for row in engine.directories.registry().directories {
+        let Ok(bases) = list_bases(&engine.directories, row.id) else { continue };
+        for segment in snapshot.segments() {
+            if segment.directory() == row.id && !bases.contains(&segment.base()) {
+                drop(examine(&engine.log, segment.base()..segment.base() + 1, &mut |_| {}));
+            }
+        }
+    }
 }
 
 /// Heals the lost segments of which a directory has an old file.
@@ -174,9 +188,15 @@ impl Healer<'_> {
         let engine = self.engine;
         let files = self.old_files(base);
         let old: Vec<_> = files.iter().map(|(file, origin)| Supplier::new(file, *origin)).collect();
-        let offline =
-            engine.log.snapshot().find(base).filter(|one| !is_present(engine, one)).cloned();
-        let mapping = offline.map(|segment| Mapping(engine, segment));
+        // A file that has vanished is unreadable from its first byte on.
+        let may_be_dead = engine
+            .log
+            .damage
+            .find(base)
+            .is_some_and(|damaged| damaged.cause == DamageCause::Unreadable);
+        let used = engine.log.snapshot().find(base).cloned();
+        let unreachable = used.filter(|one| may_be_dead || !is_present(engine, one));
+        let mapping = unreachable.map(|segment| Mapping(engine, segment));
         // It comes last, because each page that a dead disk is asked for may take long.
         let cache = mapping.as_ref().map(|mapping| Supplier::new(mapping, Origin::Old));
         let suppliers: Vec<_> = old.iter().chain(&self.given).chain(&cache).collect();

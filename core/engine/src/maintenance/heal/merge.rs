@@ -358,7 +358,7 @@ impl<'a> Merge<'a> {
         let Some((segment, file)) = snapshot.find(self.at).zip(self.current.as_ref()) else {
             return Ok(None);
         };
-        if self.stretch.remains != Remains::InvalidBytes || positions.end != segment.end() {
+        if self.stretch.remains == Remains::Fillers || positions.end != segment.end() {
             return Ok(None);
         }
         if segment.padding() != Some(self.at) {

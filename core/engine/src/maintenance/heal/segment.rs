@@ -4,7 +4,7 @@
 //! |---|---|
 //! | has corrupt records | in place, which needs no room; if that fails, in a new file |
 //! | has a bad sector | in a new file; if it cannot get one, in place |
-//! | is offline | in a new file, and only completely, because that replaces the old one for good |
+//! | is offline or dead | in a new file, and only completely: that replaces the old one for good |
 //! | is lost, also in part | in a new file, with fillers for what is still missing |
 //! | lacks its prefix | like the last two, and the new file is then copied into it |
 
@@ -18,7 +18,7 @@ use super::merge::{Fate, Merge, Piece, Supplier};
 use super::source::{SegmentFile, Source, is_present};
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
-use crate::directory::{ChangeGuard, Limit};
+use crate::directory::{ChangeGuard, Limit, OldFiles};
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::engine::losses::{LossList, announce_return, forget_present, lost_gaps, without};
@@ -27,7 +27,7 @@ use crate::files::segment::Segment;
 use crate::files::segment::name::is_moving;
 use crate::index::missing::Restoration;
 use crate::log::{
-    DamageCause, DamagedRange, LogState, OldFiles, Purpose, overwrite, replace_prefix, switch_to,
+    DamageCause, DamagedRange, LogState, Purpose, overwrite, replace_prefix, switch_to,
 };
 use crate::maintenance::cleaner::Cleaner;
 
@@ -249,6 +249,9 @@ impl<'a> SegmentHealer<'a> {
             return Ok(false);
         }
         let mut draft = self.begin_draft(place)?;
+        if current.is_some() {
+            draft.limit_reads();
+        }
         let mut merge = begin();
         while let Some(piece) = merge.next_before(part.end)? {
             match (piece, current) {
@@ -268,8 +271,10 @@ impl<'a> SegmentHealer<'a> {
             }
         }
         draft.finish(part.end, draft.last_ms())?;
+        // A drain may have left those records in a file that it could not set aside yet.
+        let has_moved = matches!(place, Place::Replacing(old) if is_moving(old.path()));
         let has_rest = merge.doubtful.iter().any(|range| match current {
-            Some(old) => old.is_unreadable(range),
+            Some(old) => has_moved || old.is_unreadable(range),
             None => !may_return,
         });
         let old_files = if has_rest { OldFiles::SetAside } else { OldFiles::Delete };

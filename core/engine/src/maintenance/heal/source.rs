@@ -28,6 +28,11 @@ pub trait Source {
     /// It may fail unless a record begins at the first one.
     fn read(&self, positions: Range<Position>) -> Result<Vec<u8>>;
 
+    /// Returns true if a read may begin within a record.
+    fn reads_anywhere(&self) -> bool {
+        false
+    }
+
     /// Returns true if [`Source::read`] has returned zeros for a bad sector at `positions`.
     fn is_unreadable(&self, _positions: &Range<Position>) -> bool {
         false
@@ -83,6 +88,10 @@ impl Source for SegmentFile {
         sectors.read(positions.start - base..positions.end - base)
     }
 
+    fn reads_anywhere(&self) -> bool {
+        true
+    }
+
     fn is_unreadable(&self, positions: &Range<Position>) -> bool {
         let sectors = self.0.borrow();
         let base = sectors.segment.base();
@@ -90,7 +99,7 @@ impl Source for SegmentFile {
     }
 }
 
-/// The mapping of a segment whose directory is missing. It still shows the pages that are cached.
+/// The mapping of a segment whose file cannot be reached. It still shows the pages that are cached.
 pub(super) struct Mapping<'a>(pub(super) &'a Engine, pub(super) Arc<Segment>);
 
 impl Source for Mapping<'_> {
@@ -169,12 +178,15 @@ impl<'a> Window<'a> {
         if end <= at {
             return &[];
         }
-        if at < self.start || self.start + (self.buffer.len() as u64) < end {
-            let read = self.source.read(at..self.end.min(at + len.max(self.read_bytes)));
-            self.buffer = read.unwrap_or_else(|error| {
-                self.error = Some(error);
-                Vec::new()
-            });
+        let buffered = self.start..self.start + self.buffer.len() as u64;
+        if at < buffered.start || buffered.end < end {
+            let continues = self.source.reads_anywhere() && buffered.contains(&at);
+            let from = if continues { buffered.end } else { at };
+            self.buffer.drain(..self.buffer.len() - (from - at) as usize);
+            match self.source.read(from..self.end.min(at + len.max(self.read_bytes))) {
+                Ok(bytes) => self.buffer.extend(bytes),
+                Err(error) => self.error = Some(error),
+            }
             self.start = at;
             self.read_bytes = MAX_READ_BYTES.min(2 * self.read_bytes);
         }

@@ -29,7 +29,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::index::consume_queue::IndexEntry;
-use crate::log::{CopyError, LogState, Purpose, Scan, SegmentCopy, is_following};
+use crate::log::{BadSectors, CopyError, LogState, Purpose, Scan, SegmentCopy, is_following};
 use crate::maintenance::loss::report::report_losses;
 use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
 
@@ -123,7 +123,7 @@ impl DirectoryRemoval<'_> {
         let Self { engine, directory } = *self;
         for prefix in engine.log.snapshot().prefixes().iter().filter(|one| one.awaits(directory.id))
         {
-            match take_back_prefix(engine, prefix) {
+            match take_back_prefix(engine, prefix, BadSectors::LeaveBehind) {
                 Ok(_) => engine.losses.count_change(),
                 Err(error)
                     if is_device_error(&error)
@@ -556,7 +556,7 @@ pub fn why_still_needed(engine: &Engine, directory: &Directory) -> Option<&'stat
         if unsealed_file(&engine.directories, base).map_or_else(is_other, |file| file.is_some()) {
             return Some(
                 "a segment that was missing after a crash is back, and has to be completed first: \
-                 make its directory writable",
+                 make its directory writable, or add one with room",
             );
         }
     }

@@ -163,7 +163,7 @@ pub fn report_damage(engine: &Engine, directory: u64) -> Vec<Damaged> {
     report
 }
 
-pub(super) fn has_root(engine: &Engine) -> bool {
+fn has_root(engine: &Engine) -> bool {
     engine.directories.drives().root_failure().is_none()
 }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::disk::is_device_error;
 use crate::engine::Engine;
-use crate::engine::damage::has_root;
 use crate::error::{ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill_end};
 use crate::index::key_index::KeyKind;
@@ -124,7 +123,9 @@ pub(crate) fn is_damaged(engine: &Engine, name: &EntryName) -> bool {
         return false;
     }
     match slot(&queue, name.offset) {
-        Err(error) => is_device_error(&error) && has_root(engine),
+        Err(error) => {
+            is_device_error(&error) && engine.directories.drives().root_failure().is_none()
+        }
         Ok(Slot::Absent) => false,
         Ok(Slot::Invalid) => true,
         Ok(Slot::Entry(entry)) => {

@@ -175,6 +175,7 @@ fn open_member(root: &Path, mut options: Options) -> Store {
     options.set("group", "orders").unwrap();
     options.set("min_followers", "1").unwrap();
     options.set("peer_listen", "127.0.0.1:0").unwrap();
+    options.set("peer_allow_plain", "127.0.0.0/8").unwrap();
     Store::open(root, options.replication_timeout(HANG_TIMEOUT).peer_timeout(HANG_TIMEOUT)).unwrap()
 }
 

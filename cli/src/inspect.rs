@@ -26,7 +26,8 @@ Examples:
 
 In JSON the output is one object: root, was_clean, watermarks (start, flushed, indexed, appended),
 segment_size, store_bytes, capacity_bytes, index_bytes, root_disk, directories, segments, queues,
-offline, losses, scrub, refused, unfreed, poisoned, journal_damage, backup_age_ms, maps.
+offline, losses, scrub, refused, unfreed, poisoned, journal_damage, backup_age_ms, maps,
+backfill_bytes.
 
 The store is opened read-only, so another process may write it at the same time. Then, and after a
 crash, `flushed` is the position that was last saved; the log ends at `appended`.";
@@ -93,13 +94,18 @@ fn positions(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
     if watermarks.flushed < watermarks.appended {
         flushed = format!("at least {flushed} (as last saved; the later records are valid too)");
     }
+    let mut indexed = watermarks.indexed.to_string();
+    if inspection.backfill_bytes > 0 {
+        let left = HumanBytes(inspection.backfill_bytes);
+        indexed = format!("{indexed} (the new root has yet to index the first {left})");
+    }
     let scrubbed = scrub::age_text(&inspection.scrub);
     let rows = [
         ("state", state.to_owned()),
         ("backup", age_text(inspection.backup_age_ms)),
         ("start", watermarks.start.to_string()),
         ("flushed", flushed),
-        ("indexed", watermarks.indexed.to_string()),
+        ("indexed", indexed),
         ("appended", format!("{} (the log has {len})", watermarks.appended)),
         ("segment", format!("{} bytes", HumanCount(inspection.segment_size))),
         ("scrubbed", format!("{scrubbed} ({})", scrub::state_text(&inspection.scrub))),

@@ -45,10 +45,6 @@ impl Begin {
             Self::First => Ok((row.bounds.min, 0)),
             Self::Offset(offset) => Ok((QueueOffset::new(offset), 0)),
             Self::Last(0) => Ok((row.bounds.max, 0)),
-            Self::Last(last) if filter.is_all() => {
-                let first = before(row, last);
-                Ok((first, row.bounds.max.since(first)))
-            }
             Self::Last(last) => last_matching(store, row, filter, last),
             Self::Time(time) => {
                 Ok((store.offset_at(&row.topic, row.queue, time, Boundary::Lower)?, 0))
@@ -84,7 +80,8 @@ fn last_matching(
     filter: &TagFilter,
     last: u64,
 ) -> Result<(QueueOffset, u64)> {
-    let mut width = last.max(64);
+    // Even without a filter, some offsets may have no message.
+    let mut width = if filter.is_all() { last } else { last.max(64) };
     loop {
         let from = before(row, width);
         let found = matching_offsets(store, row, filter, from, last)?;
@@ -106,17 +103,28 @@ fn matching_offsets(
     let mut found = VecDeque::new();
     while from < row.bounds.max {
         let limits = ReadLimits::new();
-        let batch = store.read_filtered(&row.topic, row.queue, from, filter, limits)?;
-        for stored in batch.iter().filter(|stored| stored.queue_offset() < row.bounds.max) {
-            found.push_back(stored.queue_offset());
-            if found.len() as u64 > max {
-                found.pop_front();
+        let next = match store.read_filtered(&row.topic, row.queue, from, filter, limits) {
+            Ok(batch) => {
+                let offsets = batch.iter().map(|stored| stored.queue_offset());
+                found.extend(offsets.filter(|offset| *offset < row.bounds.max));
+                batch.next()
             }
+            // Reading reports it in its turn.
+            Err(error)
+                if filter.is_all() && (is_local(&error) || error.kind() == ErrorKind::Io) =>
+            {
+                found.push_back(from);
+                from + 1
+            }
+            Err(error) => return Err(error),
+        };
+        while found.len() as u64 > max {
+            found.pop_front();
         }
-        if batch.next() <= from {
+        if next <= from {
             break;
         }
-        from = batch.next();
+        from = next;
     }
     Ok(found)
 }

@@ -64,6 +64,8 @@ fn the_advice_leads_from_a_lost_disk_to_a_healthy_store() {
     let (code, found) = report(&cli);
     assert_eq!((code, found["problems"][0]["kind"].as_str()), (0, Some("abandoned")));
     cli.run("append --topic web more").text_with_warnings();
+    let last = cli.run("read --last 600 --bodies").text_with_warnings();
+    assert_eq!(last.lines().count(), 600, "offsets without a message do not count");
 }
 
 #[test]

@@ -8,12 +8,12 @@ use spanlog_engine::error::{Error, Result};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_unused};
 use spanlog_engine::log::{DamageCause, is_damage_at};
 use spanlog_engine::read::{
-    Batch, ReadLimits, ReadStatus, end_of_lost, end_of_offline, end_of_unreadable, location_of,
+    Batch, ReadLimits, ReadStatus, end_of_lost, end_of_offline, location_of,
 };
 
 use crate::cursor::delivery::Delivery;
 use crate::cursor::member::Member;
-use crate::cursor::moved::{Place, copies};
+use crate::cursor::moved::{Place, copies, end_of_unreadable_at};
 use crate::cursor::progress::{Progress, Skipped};
 
 /// Restored messages become pending only while fewer messages than this are.
@@ -77,7 +77,7 @@ impl Member {
         Ok(end)
     }
 
-    /// Like [`end_of_unreadable`], for a message or its copy.
+    /// Like [`end_of_unreadable_at`], unless the cursor cannot skip messages.
     fn end_of_unreadable(
         &self,
         queue: &ConsumeQueue,
@@ -89,13 +89,7 @@ impl Member {
         if self.engine.queues().is_batch_topic(self.topic()) {
             return None;
         }
-        if let Place::Copy(copy) = progress.moved.place(offset)
-            && let Some(copies) = copies(&self.engine)
-            && end_of_unreadable(&self.engine, &copies, copy, error).is_some()
-        {
-            return Some(offset + 1);
-        }
-        end_of_unreadable(&self.engine, queue, offset, error)
+        end_of_unreadable_at(&self.engine, queue, (offset, progress.moved.place(offset)), error)
     }
 
     /// Returns true if the message is in a sector that is known to be bad. Each attempt to read it

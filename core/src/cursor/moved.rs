@@ -9,9 +9,11 @@ use std::ops::Range;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{Error, Result};
 use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
-use spanlog_engine::read::{Batch, MOVED_TOPIC, ReadStatus, end_batch, read_copy};
+use spanlog_engine::read::{
+    Batch, MOVED_TOPIC, ReadStatus, end_batch, end_of_unreadable, read_copy,
+};
 use spanlog_engine::record::MessageView;
 
 /// Returns some consecutive unfinished offsets, beginning with the first one from an offset on. The
@@ -340,6 +342,22 @@ pub fn read_at(
         Some(missing) if batch.status() == ReadStatus::TooSmall => Ok(missing),
         _ => Ok(batch),
     }
+}
+
+/// Like [`end_of_unreadable`], for the `error` of [`read_at`].
+pub fn end_of_unreadable_at(
+    engine: &Engine,
+    queue: &ConsumeQueue,
+    (offset, place): (u64, Place),
+    error: &Error,
+) -> Option<u64> {
+    if let Place::Copy(copy) = place
+        && let Some(copies) = copies(engine)
+        && end_of_unreadable(engine, &copies, copy, error).is_some()
+    {
+        return Some(offset + 1);
+    }
+    end_of_unreadable(engine, queue, offset, error)
 }
 
 /// Like [`read_at`], for callers that have not locked the cursor. The message may be moved and

@@ -64,7 +64,7 @@ impl Needed {
             let bounds = queue.bounds();
             let start = (*offset).clamp(bounds.min.get(), bounds.max.get());
             let end = bounds.max.get().min(start + self.count.min(SAMPLE_LEN));
-            let sum = Sum::of(queue, start..end)?;
+            let sum = Sum::of(engine, queue, start..end)?;
             most = most.max(sum.bytes.checked_div(sum.messages).unwrap_or(0) + overhead);
         }
         Ok(most)

@@ -134,7 +134,8 @@ impl Cursors {
                 let new = progress.next()..end.max(progress.next());
                 let ahead = progress.moved_ahead(0);
                 count += sum_of_only_copied(&self.engine, &queue, &ahead)?.messages;
-                count += Sum::of(&queue, new.start.max(bounds.min.get())..new.end)?.messages;
+                count += Sum::of(&self.engine, &queue, new.start.max(bounds.min.get())..new.end)?
+                    .messages;
                 count += sum_of_restored(&self.engine, &queue, &progress.lost.offsets)?.messages;
                 progress.skip(new);
                 if progress.has_lost() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use spanlog_engine::Engine;
-use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 
@@ -18,15 +18,28 @@ pub struct Sum {
 }
 
 impl Sum {
-    /// Adds up the index entries at these offsets.
-    pub fn of(queue: &ConsumeQueue, offsets: Range<u64>) -> Result<Self> {
+    /// Adds up the index entries at these offsets, as far as their messages are known to exist.
+    pub fn of(engine: &Engine, queue: &ConsumeQueue, offsets: Range<u64>) -> Result<Self> {
+        let reader = engine.log().reader();
+        let segments = engine.log().snapshot();
+        // The positions of the last file, which saves a search for most entries.
+        let mut present = Position::ZERO..Position::ZERO;
         let mut sum = Self::default();
         let start = QueueOffset::new(offsets.start);
         queue.visit(start, QueueOffset::new(offsets.end), &mut |_, entry| {
-            if let Some(entry) = entry.filter(|entry| !entry.is_filler()) {
-                sum.messages += 1;
-                sum.bytes += u64::from(entry.size);
+            let Some(entry) = entry else { return };
+            if entry.is_filler() || entry.is_placeholder() {
+                return;
             }
+            if !present.contains(&entry.position) {
+                match segments.file_at(entry.position) {
+                    Some((_, positions)) => present = positions,
+                    None if reader.lost_range(entry.position).is_some() => return,
+                    None => {}
+                }
+            }
+            sum.messages += 1;
+            sum.bytes += u64::from(entry.size);
         })?;
         Ok(sum)
     }
@@ -62,7 +75,7 @@ impl Tally {
 
     /// Returns the sum of the messages from `next` on. Reads only the index entries that were
     /// delivered or appended since the last call, unless the others are fewer.
-    pub fn undelivered(&mut self, queue: &ConsumeQueue, next: u64) -> Result<Sum> {
+    pub fn undelivered(&mut self, engine: &Engine, queue: &ConsumeQueue, next: u64) -> Result<Sum> {
         let bounds = queue.bounds();
         let new = next.clamp(bounds.min.get(), bounds.max.get())..bounds.max.get();
         // The last sum is updated if that reads fewer entries than a new sum.
@@ -71,11 +84,11 @@ impl Tally {
             && (new.start..=new.end).contains(&old.end)
             && new.start - old.start < old.end - new.start
         {
-            let delivered = Sum::of(queue, old.start..new.start)?;
-            let appended = Sum::of(queue, old.end..new.end)?;
+            let delivered = Sum::of(engine, queue, old.start..new.start)?;
+            let appended = Sum::of(engine, queue, old.end..new.end)?;
             sum.minus(delivered).plus(appended)
         } else {
-            Sum::of(queue, new.clone())?
+            Sum::of(engine, queue, new.clone())?
         };
         // Otherwise retention may have deleted entries before they were read.
         if queue.bounds().min == bounds.min {

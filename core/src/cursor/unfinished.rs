@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,11 +12,14 @@ use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::{ConsumeQueue, sum_bytes};
 
+use crate::cursor::awaited::first_awaited;
 use crate::cursor::cursors::Cursors;
 use crate::cursor::entry::{Entries, Entry};
-use crate::cursor::moved::{Piece, missing_records};
+use crate::cursor::moved::{Piece, copies, missing_records};
 use crate::cursor::name::{dead_letter_topic, is_dead_letter_topic};
+use crate::cursor::progress::Progress;
 use crate::cursor::state::CursorState;
+use crate::cursor::view::sum_of_restored;
 
 /// The cursors that existed at one time. Measuring them keeps nobody from opening another one.
 #[derive(Debug)]
@@ -29,7 +33,7 @@ pub struct Unfinished<'a> {
 }
 
 /// The jobs of one queue that a cursor has not finished.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct UnfinishedJobs {
     /// All jobs from this offset on.
     pub from: u64,
@@ -37,7 +41,9 @@ pub struct UnfinishedJobs {
     pub pending: BTreeSet<u64>,
     /// The offsets of the copies of those that the queue does not have, in order.
     pub copies: Vec<Range<u64>>,
-    /// The number of moved jobs in gaps of the queue, which are looked up one by one.
+    /// The length of the earlier ones that were skipped because they are offline or damaged.
+    pub awaited_bytes: u64,
+    /// The number of those and of the moved jobs in gaps of the queue, whose entries were read.
     pub visited: usize,
 }
 
@@ -149,8 +155,8 @@ impl<'a> Unfinished<'a> {
 
     /// Returns the unfinished jobs of a queue, among which all from `end` on count.
     pub fn jobs(&self, engine: &Engine, queue: &ConsumeQueue, end: u64) -> Result<UnfinishedJobs> {
-        let mut jobs =
-            UnfinishedJobs { from: end, pending: BTreeSet::new(), copies: Vec::new(), visited: 0 };
+        let mut jobs = UnfinishedJobs { from: end, ..UnfinishedJobs::default() };
+        let mut skipped = Vec::new();
         for (_, state) in &self.cursors {
             if let Some(progress) = state.queues.get(&queue.id()) {
                 let bounds = queue.bounds();
@@ -164,6 +170,8 @@ impl<'a> Unfinished<'a> {
                     jobs.visited += found.len();
                     jobs.copies.extend(found);
                 }
+                jobs.copies.extend(awaited_copies(engine, progress, bounds.min.get()));
+                skipped.extend_from_slice(&progress.lost.offsets);
                 jobs.from = jobs.from.min(progress.next());
                 jobs.pending.extend(progress.pending().range(..end).map(|(offset, _)| offset));
             } else if !state.fixed_queues {
@@ -172,16 +180,46 @@ impl<'a> Unfinished<'a> {
         }
         jobs.pending.retain(|offset| *offset < jobs.from);
         // Cursors share copies.
-        jobs.copies.sort_by_key(|offsets| offsets.start);
-        jobs.copies.dedup_by(|later, earlier| {
-            let is_joined = later.start <= earlier.end;
-            if is_joined {
-                earlier.end = earlier.end.max(later.end);
-            }
-            is_joined
+        join(&mut jobs.copies);
+        join(&mut skipped);
+        for offsets in &mut skipped {
+            offsets.end = offsets.end.min(jobs.from);
+        }
+        jobs.pending.retain(|offset| {
+            let at = skipped.partition_point(|offsets| offsets.end <= *offset);
+            skipped.get(at).is_none_or(|offsets| *offset < offsets.start)
         });
+        let awaited = sum_of_restored(engine, queue, &skipped)?;
+        jobs.awaited_bytes = awaited.bytes;
+        jobs.visited += awaited.messages as usize;
         Ok(jobs)
     }
+}
+
+/// Sorts ranges, and joins those that touch.
+fn join(ranges: &mut Vec<Range<u64>>) {
+    ranges.sort_by_key(|offsets| offsets.start);
+    ranges.dedup_by(|later, earlier| {
+        let is_joined = later.start <= earlier.end;
+        if is_joined {
+            earlier.end = earlier.end.max(later.end);
+        }
+        is_joined
+    });
+}
+
+/// Returns the copies of the skipped jobs below `min` that may still return.
+fn awaited_copies(engine: &Engine, progress: &Progress, min: u64) -> Vec<Range<u64>> {
+    let mut awaited = Vec::new();
+    let Some(copies) = copies(engine) else { return awaited };
+    for offsets in progress.lost.offsets.iter().filter(|offsets| offsets.start < min) {
+        let pieces = progress.moved.pieces(offsets.start..offsets.end.min(min), &|at| at..u64::MAX);
+        for run in pieces.iter().filter_map(Piece::copies) {
+            let first = first_awaited(engine, &copies, slice::from_ref(&run));
+            awaited.extend(first.map(|first| first..run.end));
+        }
+    }
+    awaited
 }
 
 /// Returns the copies of those messages of `piece` that are within the bounds of their queue, but
@@ -207,12 +245,12 @@ fn of_topic<'a>(entries: &'a Entries, topic: &str) -> impl Iterator<Item = &'a A
 /// Returns the first offset that a cursor still needs. Jobs that have left the queue do not count.
 fn floor_of(state: &CursorState, queue: &ConsumeQueue) -> u64 {
     match state.queues.get(&queue.id()) {
-        // It returns to the lost jobs that it has skipped, once they are restored.
-        Some(progress) if progress.has_lost() => 0,
-        Some(progress) => match progress.pending().range(queue.bounds().min.get()..).next() {
-            Some((&offset, _)) => offset.min(progress.next()),
-            None => progress.next(),
-        },
+        Some(progress) => {
+            let pending = progress.pending().range(queue.bounds().min.get()..).next();
+            let floor = pending.map_or(u64::MAX, |(&offset, _)| offset).min(progress.next());
+            // It returns to the jobs that it has skipped, once they are back.
+            progress.lost.offsets.first().map_or(floor, |skipped| skipped.start.min(floor))
+        }
         None if state.fixed_queues => u64::MAX,
         None => 0,
     }

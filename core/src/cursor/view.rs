@@ -10,18 +10,19 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::engine::damage::is_lasting_damage;
+use spanlog_engine::engine::losses::has_had_losses;
 use spanlog_engine::error::{Error, Result};
-use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
-use spanlog_engine::read::{
-    Batch, ReadLimits, copy_overhead, end_of_lost, end_of_unreadable, read_queue,
-};
+use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
+use spanlog_engine::read::{Batch, ReadLimits, copy_overhead, end_of_lost, read_queue};
 
 use crate::cursor::awaited::first_awaited;
 use crate::cursor::jobs::{JobCounts, JobReport, JobState};
 use crate::cursor::letters::{
     ATTEMPTS, Letters, REASON, is_fault_of_job, is_for_another, read_letters, source_queue,
 };
-use crate::cursor::moved::{Piece, Place, copies, missing_records, read_unlocked};
+use crate::cursor::moved::{
+    Piece, Place, copies, end_of_unreadable_at, missing_records, read_unlocked,
+};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::{Progress, Stage};
 use crate::cursor::report::{CursorQueue, CursorReport, Lag};
@@ -66,7 +67,7 @@ struct Excerpt {
 }
 
 impl Excerpt {
-    fn of(progress: &mut Progress, min: u64, now_ms: i64) -> Self {
+    fn of(progress: &mut Progress, min: u64, sampled: usize, now_ms: i64) -> Self {
         let pending = progress.counts_from(min, now_ms);
         let mut moved_counts = JobCounts::default();
         for piece in progress.moved_below(min) {
@@ -75,7 +76,7 @@ impl Excerpt {
         let moved = progress.moved.copied_below(min, &|at| progress.alive_from(at));
         let alive = progress.pending().range(min..).filter(|(_, one)| one.stage != Stage::Dead);
         let sample: Vec<u64> =
-            alive.map(|(&at, _)| at).take(SAMPLED.min(progress.alive())).collect();
+            alive.map(|(&at, _)| at).take(sampled.min(progress.alive())).collect();
         let sample_end = sample.last().map_or(min, |last| last + 1).min(progress.moved.end());
         let mut moved_sample =
             progress.moved.pieces(min..sample_end, &|at| progress.alive_from(at));
@@ -99,7 +100,7 @@ impl Excerpt {
         let min = queue.bounds().min.get();
         let kept = &self.sample[self.sample.partition_point(|&offset| offset < min)..];
         for run in kept.chunk_by(|one, next| one + 1 == *next) {
-            bytes += Sum::of(queue, run[0]..run[0] + run.len() as u64)?.bytes;
+            bytes += Sum::of(engine, queue, run[0]..run[0] + run.len() as u64)?.bytes;
         }
         let messages = self.pending.ready + self.pending.running + self.pending.delayed;
         let bytes = (bytes * messages).checked_div(self.sample.len() as u64).unwrap_or(0);
@@ -208,8 +209,10 @@ impl CursorView<'_> {
             None => Bounds::default(),
         };
         let min = bounds.min.get();
-        let excerpt = self.with_progress(id, |progress, now_ms| {
-            Excerpt::of(progress, progress.moved.originals_from(bounds), now_ms)
+        // Any pending message may be among the lost ones.
+        let sampled = if has_had_losses(self.engine) { usize::MAX } else { SAMPLED };
+        let mut excerpt = self.with_progress(id, |progress, now_ms| {
+            Excerpt::of(progress, progress.moved.originals_from(bounds), sampled, now_ms)
         });
         let mut lag = Lag::default();
         let mut floor = excerpt.floor;
@@ -218,9 +221,11 @@ impl CursorView<'_> {
             if let Some(awaited) = first_awaited(self.engine, queue, &excerpt.lost) {
                 floor = floor.min(awaited);
             }
+            self.omit_lost(&mut excerpt, queue)?;
             let restored = sum_of_restored(self.engine, queue, &excerpt.lost)?;
             let copied = sum_of_only_copied(self.engine, queue, &excerpt.ahead)?;
-            let waiting = tally.undelivered(queue, excerpt.next)?.plus(restored).plus(copied);
+            let waiting =
+                tally.undelivered(self.engine, queue, excerpt.next)?.plus(restored).plus(copied);
             let Sum { messages, bytes } = waiting.plus(excerpt.sum_of_pending(self.engine, queue)?);
             let first = excerpt.sample.first().copied().unwrap_or(excerpt.next.max(min));
             let first_moved = excerpt.moved_sample.first().or(excerpt.ahead.first());
@@ -249,6 +254,37 @@ impl CursorView<'_> {
         Ok(())
     }
 
+    /// Removes the pending jobs from `excerpt` of which neither the original nor a copy is left.
+    fn omit_lost(&self, excerpt: &mut Excerpt, queue: &ConsumeQueue) -> Result<()> {
+        let mut missing = Vec::new();
+        for run in excerpt.sample.chunk_by(|one, next| one + 1 == *next) {
+            missing.extend(missing_records(self.engine, queue, run[0]..run[0] + run.len() as u64)?);
+        }
+        let mut lost = Vec::new();
+        let mut counts = JobCounts::default();
+        for offset in missing {
+            if let Some((copies, copy)) = self.copy_of(queue.id(), offset)
+                && missing_records(self.engine, &copies, copy..copy + 1)?.is_empty()
+            {
+                continue;
+            }
+            lost.push(offset);
+            self.with_progress(queue.id(), |progress, _| {
+                progress.add_counts(&mut counts, offset..offset + 1);
+            });
+        }
+        subtract(&mut excerpt.pending, counts);
+        excerpt.sample.retain(|offset| lost.binary_search(offset).is_err());
+        Ok(())
+    }
+
+    /// Returns the queue and the offset of the copy of a job, if it was moved.
+    fn copy_of(&self, id: u32, offset: u64) -> Option<(QueueRef<'_>, u64)> {
+        let place = self.with_progress(id, |progress, _| progress.moved.place(offset));
+        let Place::Copy(copy) = place else { return None };
+        Some((copies(self.engine)?, copy))
+    }
+
     /// Adds the messages of which only copies are left to the counts, and returns their lag.
     fn add_moved(&self, report: &mut CursorReport, id: u32, excerpt: &Excerpt) -> Result<Lag> {
         let mut counts = excerpt.moved_counts;
@@ -264,7 +300,7 @@ impl CursorView<'_> {
             for piece in &excerpt.moved {
                 let Some(offsets) = piece.copies() else { continue };
                 oldest = oldest.min(offsets.start);
-                sum = sum.plus(Sum::of(&queue, offsets)?);
+                sum = sum.plus(Sum::of(self.engine, &queue, offsets)?);
                 self.subtract_lost(&mut counts, id, piece, &queue)?;
             }
             let position = queue.position_from(QueueOffset::new(oldest))?;
@@ -304,9 +340,7 @@ impl CursorView<'_> {
             let first = piece.offsets.end.min(piece.offsets.start.saturating_add(indexed));
             progress.add_counts(&mut lost, first..piece.offsets.end);
         });
-        counts.ready = counts.ready.saturating_sub(lost.ready);
-        counts.running = counts.running.saturating_sub(lost.running);
-        counts.delayed = counts.delayed.saturating_sub(lost.delayed);
+        subtract(counts, lost);
         Ok(())
     }
 
@@ -424,7 +458,9 @@ impl CursorView<'_> {
             let batch = match self.read(id, from, limits) {
                 Ok(batch) => batch,
                 Err(error) => {
-                    from = QueueOffset::new(self.pass(self.topic, id, from.get(), error)?);
+                    let offset = from.get();
+                    let place = self.with_progress(id, |progress, _| progress.moved.place(offset));
+                    from = QueueOffset::new(self.pass((self.topic, id), offset, place, error)?);
                     continue;
                 }
             };
@@ -444,9 +480,15 @@ impl CursorView<'_> {
     }
 
     /// Returns the offset at which a list continues after the `error` of a read at `offset`.
-    fn pass(&self, topic: &str, id: u32, offset: u64, error: Error) -> Result<u64> {
+    fn pass(
+        &self,
+        (topic, id): (&str, u32),
+        offset: u64,
+        place: Place,
+        error: Error,
+    ) -> Result<u64> {
         let Some(queue) = self.engine.queues().find(topic, id) else { return Err(error) };
-        let Some(end) = end_of_unreadable(self.engine, &queue, offset, &error) else {
+        let Some(end) = end_of_unreadable_at(self.engine, &queue, (offset, place), &error) else {
             return Err(error);
         };
         log::warn!("not listing the offsets {offset}..{end} of {topic}/{id}: {error}");
@@ -468,7 +510,8 @@ impl CursorView<'_> {
                 Ok(Some(batch)) => batch,
                 Ok(None) => break,
                 Err(error) => {
-                    from = self.pass(&dead_letter_topic(self.name), 0, from, error)?;
+                    let place = self.state.lock().moved_letters.place(from);
+                    from = self.pass((&dead_letter_topic(self.name), 0), from, place, error)?;
                     continue;
                 }
             };
@@ -489,16 +532,33 @@ impl CursorView<'_> {
     }
 }
 
+fn subtract(counts: &mut JobCounts, lost: JobCounts) {
+    counts.ready = counts.ready.saturating_sub(lost.ready);
+    counts.running = counts.running.saturating_sub(lost.running);
+    counts.delayed = counts.delayed.saturating_sub(lost.delayed);
+}
+
 /// Returns those of the moved messages whose originals the queue lacks. In a backup, these were
 /// appended and moved between two updates.
 pub fn sum_of_only_copied(engine: &Engine, queue: &ConsumeQueue, moved: &[Piece]) -> Result<Sum> {
     let mut sum = Sum::default();
+    let min = queue.bounds().min.get();
     for piece in moved {
         let Some((copies, offsets)) = copies(engine).zip(piece.copies()) else { continue };
-        let mut copied = Sum::of(&copies, offsets)?;
-        copied.bytes = copied.bytes.saturating_sub(copied.messages * copy_overhead(engine));
-        let first = queue.bounds().min.get().clamp(piece.offsets.start, piece.offsets.end);
-        sum = sum.plus(copied.minus(Sum::of(queue, first..piece.offsets.end)?));
+        let Range { start, end } = piece.offsets;
+        let originals = Sum::of(engine, queue, min.clamp(start, end)..end)?.messages;
+        if originals == 0 {
+            sum = sum.plus(Sum::of(engine, &copies, offsets)?);
+        } else if originals < end - start {
+            for (offset, copy) in (start..end).zip(offsets) {
+                if offset < min || Sum::of(engine, queue, offset..offset + 1)?.messages == 0 {
+                    sum = sum.plus(Sum::of(engine, &copies, copy..copy + 1)?);
+                }
+            }
+        }
+    }
+    if sum.messages > 0 {
+        sum.bytes = sum.bytes.saturating_sub(sum.messages * copy_overhead(engine));
     }
     Ok(sum)
 }

@@ -191,6 +191,8 @@ pub struct Inspection {
     pub losses: Vec<Loss>,
     /// The progress and the results of scrubbing.
     pub scrub: ScrubReport,
+    /// The length of the log that a new root has yet to index, in bytes. Otherwise 0.
+    pub backfill_bytes: u64,
     /// Number of files that are mapped into memory.
     pub maps: usize,
     /// Why appends are refused, if they are.

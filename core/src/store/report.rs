@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use spanlog_engine::directory::retention::{Directory, Usage};
+use spanlog_engine::engine::backfill::backfill_bytes;
 use spanlog_engine::engine::background::{file_space, index_bytes};
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::engine::damage::{report_damage, review_damage};
@@ -133,6 +134,7 @@ impl LocalStore {
             offline: offline_positions(&self.engine),
             losses: self.unless_root_fails(self.known_losses())?,
             scrub: report_scrub(&self.engine),
+            backfill_bytes: backfill_bytes(&self.engine),
             maps: self.engine.budget().in_use(),
             refused: self.engine.log().status().missing_end().map(str::to_owned).or(refused),
             unfreed: self.cleaner.describe_unfreed(),

@@ -215,11 +215,28 @@ impl Trial<'_> {
             }
         }
         check_sound(self.world, &verify(&self.disk, &self.clock, &self.world.root, None)?)?;
+        if expected.len().is_multiple_of(2)
+            && let Some(&position) = expected.iter().nth(expected.len() / 3)
+        {
+            self.backfill_beside_damage(position)?;
+        }
         let found = self.messages()?;
         ensure!(Survival, found == *expected, "a new root differs in {:?}", &found ^ expected);
         self.store.wait_indexed()?;
         self.store.run(Task::Checkpoint)?;
         check_sound(self.world, &verify(&self.disk, &self.clock, &self.world.root, None)?)
+    }
+
+    /// Has the backfill end while the record at `position` is corrupt.
+    fn backfill_beside_damage(&self, position: Position) -> Checked {
+        let segment = self.store.segments()?.into_iter().rfind(|one| one.base <= position);
+        let segment = segment.expect("the message was read");
+        let flip_magic = || self.mem.flip(&segment.path, position - segment.base + 4, 1);
+        flip_magic()?;
+        self.store.wait_indexed()?;
+        flip_magic()?;
+        self.store.run(Task::Probe)?;
+        Ok(())
     }
 
     /// Returns the positions of all messages that the queues lead to.

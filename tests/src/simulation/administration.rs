@@ -4,11 +4,10 @@ use spanlog::jobs::JobState;
 use spanlog::report::JobReport;
 
 use super::Guarantee::Jobs;
-use super::guarantees::{Checked, Stop, ensure};
+use super::guarantees::{Checked, ensure};
 use super::jobs;
 use super::model::{Ack, CURSOR, JOBS, State};
 use super::moved::{is_original, number};
-use super::view::View;
 use super::world::World;
 
 /// The jobs in each state.
@@ -29,12 +28,6 @@ impl Listing {
         for state in JobState::ALL {
             let jobs = store.jobs(JOBS, CURSOR, state, usize::MAX)?;
             let agrees = counts.of(state) == jobs.len() as u64;
-            if is_exact && counts.of(state) > jobs.len() as u64 && world.model.is_copy {
-                let excess = counts.of(state) - jobs.len() as u64;
-                if excess <= View::of(&store, &world.model)?.unused_jobs {
-                    return Err(Stop::KnownFault("counts-include-unused-offsets"));
-                }
-            }
             ensure!(Jobs, agrees || !is_exact, "{counts:?}, but {} are {state}", jobs.len());
             listing.jobs[state as usize] = jobs;
         }

@@ -250,12 +250,8 @@ impl World {
         let most = jobs().filter(|job| job.ack < Ack::Saved).count();
         let most = (most + view.redriven.len()) as u64 + moved;
         let lag = cursor.lag.messages;
-        if lag > most && lag <= most + view.unused_jobs && self.model.has_unused_offsets() {
-            self.excuse("counts-include-unused-offsets");
-        } else {
-            let is_right = (least..=most).contains(&lag);
-            ensure!(Jobs, is_right, "{lag} jobs are unfinished, expected {least} to {most}");
-        }
+        let is_right = (least..=most).contains(&lag);
+        ensure!(Jobs, is_right, "{lag} jobs are unfinished, expected {least} to {most}");
         let parked = reader.delayed(Some(JOBS), usize::MAX)?.len() as u64;
         let expected = lag + parked..=lag + parked + unwritten;
         let is_complete = expected.contains(&(counts.ready + counts.running + counts.delayed));

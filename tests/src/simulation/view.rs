@@ -8,7 +8,7 @@ use spanlog::{ErrorKind, ReadLimits, Store, Stored};
 
 use super::Guarantee::{Answers, Offsets, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
-use super::model::{DEAD_LETTERS, HostState, JOBS, Model, Place, REDRIVEN, STATE_KEYS, State};
+use super::model::{DEAD_LETTERS, HostState, Model, Place, REDRIVEN, STATE_KEYS, State};
 
 /// Small, because some seeds allow only a few mappings.
 pub const LIMITS: ReadLimits = ReadLimits::new().max_messages(7);
@@ -30,8 +30,6 @@ pub struct View {
     pub hidden: BTreeSet<usize>,
     /// The bounds of each queue of the model.
     pub bounds: Vec<Bounds>,
-    /// The number of offsets without a message between the bounds of the queues of jobs.
-    pub unused_jobs: u64,
     /// The messages that have a copy among the dead letters.
     pub dead_letters: BTreeSet<usize>,
     /// The numbers and positions of the copies that sent dead letters back.
@@ -54,14 +52,7 @@ impl View {
             ..Self::default()
         };
         for (index, &(topic, queue)) in model.queues.iter().enumerate() {
-            let mut count = 0;
-            let bounds = visit(store, topic, queue, |stored| {
-                count += 1;
-                view.add(model, index, &stored)
-            })?;
-            if topic == JOBS {
-                view.unused_jobs += (bounds.max - bounds.min).saturating_sub(count);
-            }
+            let bounds = visit(store, topic, queue, |stored| view.add(model, index, &stored))?;
             view.bounds.push(bounds);
         }
         visit(store, DEAD_LETTERS, 0, |stored| {

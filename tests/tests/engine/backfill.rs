@@ -8,17 +8,20 @@ use fastrand::Rng;
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
-use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::FaultDisk;
+use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::simulation::verify;
 use spanlog_tests::small_store::{
     QUEUES, ROOT, TOPIC, append, bare_options, check, fixed_clock, open, options, survivors,
+    try_append,
 };
 
 use crate::active_disk::active_directory;
+use crate::bridges::finish_jobs;
 use crate::known_faults::{copy, trim_all};
+use crate::losses::back_up;
 
 const OLD: u32 = 200;
 /// The jobs of each queue that are finished.
@@ -221,4 +224,127 @@ fn a_reader_needs_no_writer_for_the_older_messages() {
     store.close().unwrap();
     let reader = machine.open(options().read_only(true));
     known_fault("backfill-holds-up-some-calls", read_first(&reader, TOPIC).is_ok());
+}
+
+#[test]
+fn a_restore_finishes_the_indexing_that_it_needs() {
+    let (machine, store) = new_root();
+    back_up(&machine.mem, &store, "/backup");
+    let dead = Path::new(if active_directory(&store) == Path::new("/d1") { "/d2" } else { "/d1" });
+    machine.shut_down(dead);
+    store.remove_directory(dead).unwrap();
+    store.restore("/backup").unwrap();
+    check(&store, 0..OLD);
+}
+
+#[test]
+fn a_segment_without_a_readable_sector_stops_no_indexing() {
+    let (machine, store) = new_root();
+    back_up(&machine.mem, &store, "/backup");
+    let bad_sector = Some((store.segments().unwrap().remove(3).path, 0));
+    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    assert_eq!(read_first(&store, "rare").unwrap(), 1);
+    store.wait_keys_indexed().unwrap();
+    store.restore("/backup").unwrap();
+    check(&store, 0..OLD);
+}
+
+/// Returns a new root with a backup and segments of four sectors, and the message positions.
+fn with_long_segments() -> (Machine, Store, Vec<Position>) {
+    let machine = Machine::with_limits(Limits { replay_bytes: 8192, ..Limits::DEFAULT });
+    let store = machine.open(options().segment_size(16_384));
+    let positions = (0..OLD).map(|number| try_append(&store, number).unwrap().position).collect();
+    store.run(Task::Checkpoint).unwrap();
+    back_up(&machine.mem, &store, "/backup");
+    store.close().unwrap();
+    machine.mem.lose(Path::new(ROOT));
+    let store = machine.open(options().segment_size(16_384).adopt(true));
+    assert!(!store.recovery().rebuilt_queues);
+    (machine, store, positions)
+}
+
+/// Flips a bit in the queue offset of a record.
+fn flip(machine: &Machine, store: &Store, position: Position) {
+    let segment = store.segments().unwrap().into_iter().rfind(|one| one.base <= position).unwrap();
+    machine.mem.flip(&segment.path, position - segment.base + 27, 1).unwrap();
+}
+
+#[test]
+fn a_bad_sector_costs_only_its_messages_and_only_while_it_is_bad() {
+    for (segment, sector, is_restored) in [(0, 0, false), (1, 1, true), (1, 3, false)] {
+        let (machine, store, positions) = with_long_segments();
+        let segment = store.segments().unwrap().remove(segment);
+        let bad_sector = Some((segment.path, sector * 4096));
+        machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+        store.wait_indexed().unwrap();
+        let start = segment.base + sector * 4096;
+        let is_touched = |pair: &&[Position]| pair[0] < start + 4096 && start < pair[1];
+        let touched = positions.windows(2).filter(is_touched).count() as u32;
+        let workers = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+        assert_eq!(finish_jobs(&workers).0, OLD - touched);
+        let ledger = store.cursor(TOPIC, "ledger", CursorOptions::new().ordered(true)).unwrap();
+        while let Ok(jobs) = ledger.poll(ReadLimits::new(), Duration::ZERO) {
+            assert!(!jobs.is_empty() && jobs.missed().is_empty(), "it has to wait");
+            jobs.iter().for_each(|job| ledger.ack(job.lease()).unwrap());
+        }
+        if is_restored {
+            assert_eq!(store.restore("/backup").unwrap().damaged, []);
+        } else {
+            machine.end_faults();
+            machine.probe_after(&store, 60_000);
+        }
+        assert_eq!(finish_jobs(&workers), (touched, 0));
+        assert_eq!(finish_jobs(&ledger).1, 0);
+        check(&store, 0..OLD);
+        store.close().unwrap();
+        check_sound(&machine.mem);
+    }
+}
+
+/// The records are close to each other, so that an offset may belong to several damaged ranges.
+#[test]
+fn corrupt_records_get_their_entries_in_any_order_and_across_crashes() {
+    for seed in 0..24 {
+        let mut rng = Rng::with_seed(seed);
+        let (mut machine, mut store, positions) = with_long_segments();
+        let first = [0, 45, 100][seed as usize % 3];
+        let mut corrupt: Vec<u32> = (first..first + 14).filter(|_| rng.bool()).collect();
+        rng.shuffle(&mut corrupt);
+        corrupt.iter().for_each(|&number| flip(&machine, &store, positions[number as usize]));
+        while let Some(&number) = corrupt.last() {
+            store.run(Task::Move).unwrap();
+            if rng.u32(..3) == 0 {
+                let found = survivors(&store);
+                let intact = (0..OLD).filter(|number| !corrupt.contains(number));
+                assert_eq!(found.numbers, Vec::from_iter(intact), "seed {seed}");
+                let kinds: Vec<_> = found.errors.iter().map(spanlog::Error::kind).collect();
+                assert_eq!(kinds, vec![ErrorKind::Corrupt; corrupt.len()], "seed {seed}");
+            }
+            flip(&machine, &store, positions[number as usize]);
+            corrupt.pop();
+            if rng.bool() {
+                machine.clock.advance(60_000);
+                machine.disk.fail_from(rng.u64(1..150));
+                drop(store.run(Task::Probe));
+                machine.mem = Arc::new(machine.mem.crash(&mut || rng.bool()));
+                machine.disk = Arc::new(FaultDisk::new(machine.mem.clone()));
+                store = machine.open(options().segment_size(16_384).adopt(true));
+            }
+            machine.probe_after(&store, 60_000);
+        }
+        check(&store, 0..OLD);
+        store.close().unwrap();
+        check_sound(&machine.mem);
+    }
+}
+
+#[test]
+fn an_inspection_shows_the_progress() {
+    let (_machine, store) = new_root();
+    let left = || store.inspect().unwrap().backfill_bytes;
+    let before = left();
+    store.run(Task::Move).unwrap();
+    assert!((1..before).contains(&left()));
+    store.wait_indexed().unwrap();
+    assert_eq!(left(), 0);
 }

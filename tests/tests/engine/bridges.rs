@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::embedding::Task;
-use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::Verification;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, Options, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
@@ -394,4 +394,65 @@ fn an_update_before_a_durable_append_outlives_the_disk_of_that() {
     let store = machine.open(options());
     assert_eq!(store.state("first").unwrap().unwrap(), b"2");
     assert!(store.state("second").unwrap().is_some());
+}
+
+#[test]
+fn a_reader_sees_later_messages_while_the_end_of_a_crash_is_offline() {
+    for (unread, refreshes_early) in [(0, false), (0, true), (2, true), (40, false)] {
+        let (machine, store) = running(options());
+        let reader = machine.open(bare_options().read_only(true));
+        append(&store, OLD..OLD + unread);
+        store.flush().unwrap();
+        let dir = active_directory(&store);
+        // The writer ends without changing anything.
+        machine.disk.fail_from(1);
+        drop(store);
+        machine.end_faults();
+        machine.set_unmounted(Some(&dir));
+        let store = machine.open(options());
+        assert!(!store.recovery().was_clean);
+        if refreshes_early {
+            reader.refresh().unwrap();
+        }
+        append(&store, OLD + unread..100);
+        store.append_durable(&Message::new("later", 0, b"")).unwrap();
+        reader.refresh().unwrap();
+        assert!(reader.bounds("later", 0).unwrap().is_some());
+        assert_eq!(survivors(&reader).numbers, survivors(&store).numbers);
+        bring_back(&machine, &store);
+        reader.refresh().unwrap();
+        check(&reader, 0..100);
+    }
+}
+
+#[test]
+fn a_segment_that_was_never_durable_is_not_reported_as_lost() {
+    for is_reopened in [false, true] {
+        let machine = Machine::default();
+        let store = machine.open(options());
+        append(&store, 0..1);
+        machine.mem.open(Path::new(CEILINGS), Access::Write).unwrap().sync().unwrap();
+        let machine = without(machine.mem.crash(&mut || false), &active_directory(&store));
+        let mut store = machine.open(options());
+        append(&store, 0..3);
+        if is_reopened {
+            store.close().unwrap();
+            machine.end_faults();
+            store = machine.open(options());
+        }
+        bring_back(&machine, &store);
+        assert_eq!(store.losses().unwrap(), []);
+        let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+        assert_eq!(finish_jobs(&cursor), (3, 0));
+        check_whole(&machine.mem, &store, 3);
+    }
+}
+
+#[test]
+fn reserved_offsets_are_no_jobs() {
+    let (machine, store, _) = bridged();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    assert!(cursor.lag().unwrap().messages <= u64::from(ALL));
+    bring_back(&machine, &store);
+    assert_eq!(cursor.lag().unwrap().messages, u64::from(ALL));
 }

@@ -331,6 +331,33 @@ fn a_bad_sector_of_the_key_index_hides_no_id() {
     assert!((0..=COUNT).all(|id| is_duplicate(&subject.store, id)));
 }
 
+#[test]
+fn a_rebuild_of_the_key_index_passes_a_bad_sector_and_returns_to_it() {
+    for is_reopened in [false, true] {
+        let mut subject = Subject::new();
+        subject.store.close().unwrap();
+        subject.machine.mem.lose(&Path::new(ROOT).join("index"));
+        let touched = subject.spoil_sector(3);
+        subject.store = subject.machine.open(options());
+        let missing = |store: &Store| {
+            store.wait_keys_indexed().unwrap();
+            let is_missing =
+                |id: &u64| store.find_by_id(TOPIC, &id.to_string()).unwrap().is_empty();
+            Vec::from_iter((0..COUNT).filter(is_missing))
+        };
+        assert_eq!(missing(&subject.store), touched);
+        subject.probe_after(1000);
+        assert_eq!(subject.listed(&subject.store), touched);
+        if is_reopened {
+            subject.store.close().unwrap();
+            subject.store = subject.machine.open(options());
+        }
+        subject.machine.end_faults();
+        subject.probe_after(HOUR_MS);
+        assert!(missing(&subject.store).is_empty());
+    }
+}
+
 /// Acknowledges all that a cursor delivers. Returns those offsets, and the ones that it has missed.
 fn consume(cursor: &Cursor) -> spanlog::Result<(Vec<u64>, Vec<u64>)> {
     let mut done = Vec::new();

@@ -31,6 +31,7 @@ mod left_behind;
 mod looking;
 mod lookup;
 mod losses;
+mod lost_offsets;
 mod many_queues;
 mod missing_disks;
 mod missing_segments;

@@ -6,11 +6,13 @@ use std::time::Duration;
 use spanlog::embedding::{Next, Task};
 use spanlog::jobs::JobState;
 use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Store};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{TOPIC, append, options};
 
-use crate::active_disk::bring_back;
+use crate::active_disk::{active_directory, bring_back};
 use crate::bridges::{finish_jobs, without};
+use crate::known_faults::trim_all;
 
 fn park(store: &Store, topic: &str, seconds: u64) {
     let message = Message::new(topic, 0, b"due").keys(&["key"]);
@@ -163,4 +165,69 @@ fn a_cursor_without_an_order_passes_offline_jobs_and_gets_them_later() {
         bring_back(&machine, &store);
         assert_eq!(finish_jobs(&cursor), (offline as u32, 0));
     }
+}
+
+/// Ends the active segment with messages of another topic, and kills its disk.
+fn lose_active_disk(machine: &Machine, store: &Store) {
+    let dir = active_directory(store);
+    while active_directory(store) == dir {
+        store.append_durable(&Message::new("other", 0, &[0; 500])).unwrap();
+    }
+    machine.shut_down(&dir);
+    machine.probe_after(store, 1000);
+}
+
+#[test]
+fn awaited_jobs_count_against_the_quota_and_let_earlier_ones_expire() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    store.set_topic_limits("jobs", Some(Duration::from_secs(60)), 1 << 20).unwrap();
+    let put = || store.append(&Message::new("jobs", 0, b"job")).unwrap();
+    put();
+    roll(&store);
+    let awaited = put();
+    lose_active_disk(&machine, &store);
+    put();
+    let cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
+    assert_eq!(finish_jobs(&cursor), (2, 1));
+    machine.probe_after(&store, 100_000);
+    store.clean(None).unwrap();
+    assert_eq!(store.bounds("jobs", 0).unwrap().unwrap().min, awaited.queue_offset);
+    let counted = store.topic_usage(Some("jobs"), 1).unwrap()[0].counted_bytes;
+    assert_eq!(counted, awaited.end - awaited.position);
+    bring_back(&machine, &store);
+    assert_eq!(finish_jobs(&cursor), (1, 0));
+}
+
+#[test]
+fn a_list_of_jobs_passes_an_offline_copy() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    let _cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
+    let moved = store.append(&Message::new("jobs", 0, b"moved")).unwrap();
+    append(&store, 0..100);
+    trim_all(&store);
+    assert!(store.watermarks().unwrap().start > moved.position);
+    lose_active_disk(&machine, &store);
+    store.append(&Message::new("jobs", 0, b"later")).unwrap();
+    let jobs = store.jobs("jobs", "workers", JobState::Ready, 10).unwrap();
+    assert_eq!(Vec::from_iter(jobs.iter().map(|job| &job.text)), ["later"]);
+}
+
+#[test]
+fn a_dead_letter_after_an_offline_one_is_sent_back() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    let cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
+    let fail = || {
+        store.append(&Message::new("jobs", 0, b"job")).unwrap();
+        for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
+            cursor.dead_letter(job.lease(), None).unwrap();
+        }
+    };
+    fail();
+    lose_active_disk(&machine, &store);
+    fail();
+    drop(store.redrive("jobs", "workers", None));
+    known_fault("offline-range-stops-later-messages", finish_jobs(&cursor).0 == 1);
 }

@@ -1,20 +1,26 @@
 //! Indexes the messages before the logged checkpoint from which a new root has continued.
 //!
 //! The newest segment comes first, because consumers need it first. A call that needs an older one
-//! takes the same steps itself, for a while (decision 114).
+//! takes the same steps itself, for a while (decision 114). Damaged ranges are *skipped*, and
+//! indexed once they are readable (decision 126).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::slice;
 use std::sync::Arc;
 
 use super::Engine;
-use super::losses::load_losses;
+use super::background::Checkpointer;
+use super::losses::{load_losses, without};
 use crate::base::offsets::Position;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{OFFSET_TABLE, private_dir};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::backfill::{self, Run};
-use crate::index::consume_queue::{IndexEntry, awaits_backfill, backfill_end};
+use crate::index::consume_queue::placeholders::{Absence, resolve};
+use crate::index::consume_queue::{ConsumeQueue, IndexEntry, awaits_backfill, backfill_end};
+use crate::log::{DamagedRange, examine, read_around};
+use crate::record::MessageView;
 
 /// The time for which a call takes steps before it fails with `Offline`, in milliseconds.
 const PATIENCE_MS: i64 = 10_000;
@@ -25,6 +31,12 @@ const MAX_KEY_LAG: u64 = 4 << 30;
 #[must_use]
 pub fn is_backfilling(engine: &Engine) -> bool {
     backfill_end(&engine.queues) > Position::ZERO
+}
+
+/// Returns the length of the log that has yet to be read for that.
+#[must_use]
+pub fn backfill_bytes(engine: &Engine) -> u64 {
+    backfill_end(&engine.queues).since(engine.log.start())
 }
 
 /// Returns true if the key index may need hours to catch up, as in a new root.
@@ -89,9 +101,22 @@ pub fn advance_backfill(engine: &Engine) -> Result<()> {
     if engine.options.read_only {
         return follow_writer(engine);
     }
+    take_step(engine)
+}
+
+/// Indexes one segment. Requires: the store is backfilling, and the lock `restoring` is held.
+pub(crate) fn take_step(engine: &Engine) -> Result<()> {
+    let queues = &engine.queues;
+    let end = backfill_end(queues);
     let len = engine.options.segment_size;
     let base = Position::new((end.get() - 1) / len * len);
-    index_range(engine, base..end)?;
+    let found = Found::read(engine, &(base..end))?;
+    // An earlier attempt may have left placeholders for ranges that are readable now.
+    let mut skipped = backfill::skipped(queues);
+    skipped.extend(without(&found.skipped, &skipped));
+    skipped.sort_by_key(|range| range.start);
+    backfill::set_skipped(queues, skipped);
+    found.prepend(engine)?;
     if engine.log.start() < base && queues.all().iter().any(|queue| awaits_backfill(queue)) {
         backfill::set_end(queues, base);
     } else {
@@ -101,44 +126,130 @@ pub fn advance_backfill(engine: &Engine) -> Result<()> {
     Ok(())
 }
 
-fn index_range(engine: &Engine, range: Range<Position>) -> Result<()> {
-    let mut found = BTreeMap::new();
-    let skipped = engine.log.walk(range, &mut |view| {
-        let Some(queue) = engine.queues.find(view.topic(), view.queue()) else { return };
-        if !view.has_index_entry() || !awaits_backfill(&queue) {
-            return;
+/// Indexes the skipped ranges that are no longer damaged, unless a restore or a step is running.
+pub(crate) fn try_index_skipped(engine: &Engine) {
+    if backfill::skipped(&engine.queues).iter().any(|range| !engine.log.damage.covers(range))
+        && let Some(_alone) = engine.losses.restoring.try_lock()
+    {
+        index_skipped(engine);
+    }
+}
+
+/// Indexes the skipped ranges that are no longer damaged. Requires: the lock `restoring` is held.
+pub(crate) fn index_skipped(engine: &Engine) {
+    for range in backfill::skipped(&engine.queues) {
+        if !engine.log.damage.covers(&range)
+            && let Err(error) = index_again(engine, &range)
+        {
+            log::debug!("cannot index the records that were damaged yet: {error}");
         }
+    }
+}
+
+fn index_again(engine: &Engine, range: &Range<Position>) -> Result<()> {
+    let queues = &engine.queues;
+    engine.check_writable()?;
+    let found = Found::read(engine, range)?;
+    if found.skipped == backfill::skipped(queues) {
+        return Ok(());
+    }
+    engine.write_entries_to(engine.indexed())?;
+    for queue in queues.all() {
+        let runs = found.runs.get(&queue.number()).map_or(&[][..], |(_, runs)| runs);
+        let mut entries: Vec<_> = runs.iter().flat_map(Run::decode).collect();
+        entries.sort_by_key(|&(offset, _)| offset);
+        resolve(&queue, range, &entries, Absence::Skipped(&found.skipped))?;
+    }
+    found.prepend(engine)?;
+    queues.raise_min(engine.log.start())?;
+    engine.losses.count_change();
+    engine.notify_waiters();
+    // The new entries have to be durable before a checkpoint omits the range.
+    Checkpointer::new(engine).write(false)?;
+    backfill::set_skipped(queues, found.skipped);
+    Ok(())
+}
+
+/// The valid records in a part of a segment.
+struct Found {
+    /// Their entries, by the number of the queue.
+    runs: BTreeMap<u32, (Arc<ConsumeQueue>, Vec<Run>)>,
+    /// The damage in that part, and the skipped ranges of all others.
+    skipped: Vec<Range<Position>>,
+}
+
+impl Found {
+    fn read(engine: &Engine, range: &Range<Position>) -> Result<Self> {
+        let log = &engine.log;
+        let skipped = without(&backfill::skipped(&engine.queues), slice::from_ref(range));
+        let mut found = Self { runs: BTreeMap::new(), skipped };
+        let mut at = range.start;
+        while at < range.end {
+            let read = read_around(log, &(at..range.end), &mut |view| found.add(engine, view));
+            let (end, damaged) = match read {
+                Ok(read) => read,
+                Err(error) if error.kind() == ErrorKind::Gone => {
+                    (log.resume_after(at, &error)?.ok_or(error)?, Vec::new())
+                }
+                Err(error) => {
+                    // A file without any readable sector is only listed if its disk works.
+                    drop(examine(log, at..at + 1, &mut |_| {}));
+                    if !log.damage.covers(&(at..range.end)) {
+                        return Err(error);
+                    }
+                    found.skipped.push(at..range.end);
+                    break;
+                }
+            };
+            for DamagedRange { positions, .. } in damaged {
+                // This lists it, so that readers get its error, and the healer finds it.
+                if !log.damage.covers(&positions) {
+                    examine(log, positions.clone(), &mut |_| {})?;
+                }
+                found.skipped.push(positions.start..positions.end.min(range.end));
+            }
+            if end <= at {
+                let text = "the log ends before the messages that are to be indexed";
+                return Err(Error::new(ErrorKind::Offline, text).with_offset(at.get()));
+            }
+            at = end;
+        }
+        found.skipped.sort_by_key(|range| range.start);
+        Ok(found)
+    }
+
+    fn add(&mut self, engine: &Engine, view: &MessageView<'_>) {
+        let queue = engine.queues.find(view.topic(), view.queue());
+        let Some(queue) = queue.filter(|_| view.has_index_entry()) else { return };
         let (_, runs) =
-            found.entry(queue.number()).or_insert_with(|| (Arc::clone(&queue), Vec::<Run>::new()));
+            self.runs.entry(queue.number()).or_insert_with(|| (Arc::clone(&queue), Vec::new()));
         let first = view.queue_offset().get();
         let entry = IndexEntry::of(view, &engine.options.delay_levels).encode();
         match runs.last_mut() {
             Some(run) if run.end() == first => run.entries.extend(entry),
-            _ => {
-                runs.push(Run { first, entries: entry.into(), is_verified: view.verify().is_ok() })
+            _ => runs.push(Run { first, entries: entry.into() }),
+        }
+    }
+
+    /// Adds the entries that precede those of their queues.
+    fn prepend(&self, engine: &Engine) -> Result<()> {
+        for (queue, runs) in self.runs.values().filter(|(queue, _)| awaits_backfill(queue)) {
+            for run in runs.iter().rev() {
+                backfill::prepend(&engine.queues, queue, run, &self.skipped)?;
             }
+            // Retention may have deleted the segment meanwhile.
+            queue.raise_min(engine.log.start())?;
         }
-    })?;
-    for error in skipped {
-        match error.kind() {
-            ErrorKind::Offline => return Err(error),
-            ErrorKind::Gone => {}
-            _ => log::error!("cannot index some of the older messages: {error}"),
-        }
+        Ok(())
     }
-    for (queue, runs) in found.values() {
-        for run in runs.iter().rev() {
-            backfill::prepend(&engine.queues, queue, run)?;
-        }
-        // Retention may have deleted the segment meanwhile.
-        queue.raise_min(engine.log.start())?;
-    }
-    Ok(())
 }
 
 fn end_backfill(engine: &Engine) -> Result<()> {
     let queues = &engine.queues;
+    let mut skipped = backfill::skipped(queues);
+    skipped.retain(|range| engine.log.start() < range.end);
     for queue in queues.all() {
+        backfill::prepend_skipped(queues, &queue, &skipped)?;
         backfill::finish(queues, &queue)?;
     }
     queues.raise_min(engine.log.start())?;

@@ -10,6 +10,7 @@ use crate::engine::backfill::{are_keys_far_behind, is_backfilling};
 use crate::engine::background::{Checkpointer, sync_last_name};
 use crate::engine::damage::{review_damage, save_damage};
 use crate::engine::deletions::latest_store_ms;
+use crate::engine::losses::has_had_losses;
 use crate::error::{ErrorKind, Result};
 use crate::files::ABORT;
 use crate::index::condition::WaitCondition;
@@ -106,7 +107,7 @@ fn mark_clean(engine: &Engine, was_clean: bool) -> Result<()> {
         // Some index entries could not be written. RocketMQ only rebuilds them after a crash.
         return Ok(());
     }
-    if let Err(error) = finish_key_recovery(engine) {
+    if let Err(error) = finish_key_recovery(engine, was_clean) {
         log::warn!("the key index still needs recovery: {error}");
         return Ok(());
     }
@@ -121,10 +122,21 @@ fn mark_clean(engine: &Engine, was_clean: bool) -> Result<()> {
     Ok(())
 }
 
-fn finish_key_recovery(engine: &Engine) -> Result<()> {
+fn finish_key_recovery(engine: &Engine, was_clean: bool) -> Result<()> {
     // Excludes a rebuild.
     let _indexing = engine.indexer.lock();
-    engine.keys.finish_recovery(|position| store_ms_at(engine, position))
+    let keys = &engine.keys;
+    let store_ms = |position| store_ms_at(engine, position);
+    if !was_clean && keys.is_writable() && keys.lag(engine.log.start()..engine.indexed()) == 0 {
+        // The crash may have taken all the records of a file.
+        keys.remove_stray_files()?;
+    }
+    if has_had_losses(engine)
+        && let Err(error) = keys.check_end_time(store_ms)
+    {
+        log::debug!("cannot check the header of the key index: {error}");
+    }
+    keys.finish_recovery(store_ms)
 }
 
 /// Returns the store time of a record, or `None` if it is deleted or destroyed.

@@ -14,7 +14,7 @@ use crate::engine::background::{Checkpointer, write_metadata};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{LOSSES, is_unreadable, private_dir};
 use crate::index::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
-use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill_end};
+use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill, backfill_end};
 use crate::index::missing::KnownLosses;
 use crate::log::{LogState, end_incomplete_segment, renew_placeholder};
 
@@ -202,6 +202,13 @@ pub fn has_fillers_after(engine: &Engine, start: Position) -> bool {
     start < end && end <= engine.log.appended()
 }
 
+/// Returns true if the store has a list of losses, or if messages have gone missing or returned
+/// since it was opened.
+#[must_use]
+pub fn has_had_losses(engine: &Engine) -> bool {
+    engine.losses.changes.load(Ordering::Acquire) > 0
+}
+
 /// Tells readers that a part of the log is back.
 pub(crate) fn announce_return(engine: &Engine) {
     if offline_gaps(engine).is_empty() {
@@ -226,7 +233,11 @@ pub(crate) fn describe(engine: &Engine, gaps: &[Range<Position>]) -> Result<Vec<
     for queue in engine.queues.all() {
         let name = Arc::new((queue.topic().to_owned(), queue.id()));
         let end = assigned_end(engine, &queue)?.get();
-        for (at, offsets) in queue.offsets_in(&gaps[skipped..], engine.log.start(), end)? {
+        let first = match engine.log.start() {
+            Position::ZERO => Some(0),
+            start => engine.losses.former_starts.of(&name, start).map(QueueOffset::get),
+        };
+        for (at, offsets) in queue.offsets_in(&gaps[skipped..], first, end)? {
             ranges[skipped + at].runs.push((Arc::clone(&name), offsets));
         }
     }
@@ -353,6 +364,11 @@ pub fn prepare_for_broker(engine: &Engine) -> Result<()> {
     if let Some(range) = engine.directories.registry().bridged.pop() {
         let text = "records that were missing after a crash are not indexed yet";
         return Err(Error::new(ErrorKind::Offline, text).at(&engine.root).with_range(range));
+    }
+    if let Some(range) = backfill::skipped(&engine.queues).pop() {
+        let error = Error::new(ErrorKind::Offline, "damaged records are not indexed yet");
+        let error = error.with_advice("restore or repair the store").at(&engine.root);
+        return Err(error.with_range(range.start.get()..range.end.get()));
     }
     end_incomplete_segment(&engine.log)?;
     let snapshot = engine.log.snapshot();

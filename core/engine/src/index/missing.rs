@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::offsets::{Position, QueueOffset};
+use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::base::report::optional_path_text;
 use crate::base::sync::Mutex;
 use crate::index::checkpoint::{MissingRange, QueueName};
@@ -148,6 +148,23 @@ pub struct Losses {
     pub(crate) partial_end: AtomicU64,
     /// Held during a restore. No thread waits for it.
     pub(crate) restoring: Mutex<()>,
+    pub(crate) former_starts: FormerStarts,
+}
+
+/// Where queues began before the opening has rebuilt them without their first records. The log
+/// cannot tell those from records that retention has deleted.
+#[derive(Debug, Default)]
+pub(crate) struct FormerStarts {
+    /// The first range of the log that was missing.
+    pub(crate) gap: Range<Position>,
+    pub(crate) offsets: NextOffsets,
+}
+
+impl FormerStarts {
+    /// Returns the former first offset of a queue, unless the log now starts after the gap.
+    pub(crate) fn of(&self, name: &(String, u32), start: Position) -> Option<QueueOffset> {
+        self.offsets.get(name).copied().filter(|_| start < self.gap.end)
+    }
 }
 
 /// What was last computed about the losses.

@@ -126,6 +126,11 @@ impl DamageList {
         }
     }
 
+    /// Returns true if all of `positions` is in one listed range.
+    pub(crate) fn covers(&self, positions: &Range<Position>) -> bool {
+        self.find(positions.start).is_some_and(|range| covers(&range.positions, positions))
+    }
+
     pub(super) fn has_any_in(&self, positions: &Range<Position>) -> bool {
         self.state.lock().listed.iter().any(|listed| overlap(&listed.range.positions, positions))
     }

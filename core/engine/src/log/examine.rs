@@ -111,7 +111,7 @@ pub(crate) fn examine_with(
 
 /// Like [`examine_with`], but returns the damage instead of listing it. It uses no index, so its
 /// caller may be building one. Requires: a record begins at the start of `positions`.
-pub(super) fn read_around(
+pub(crate) fn read_around(
     log: &Log,
     positions: &Range<Position>,
     visit: &mut dyn FnMut(&MessageView<'_>),

@@ -82,7 +82,7 @@ pub(crate) use commit_log::Recovered;
 pub(crate) use copy::{CopyError, SegmentCopy, write_and_compare};
 pub(crate) use damage::{MAX_PAUSE_MS, REST_FACTOR, Witness};
 pub(crate) use evacuate::leave_slow_disk;
-pub(crate) use examine::{Effort, examine_with, first_store_ms};
+pub(crate) use examine::{Effort, examine_with, first_store_ms, read_around};
 pub(crate) use failed_files::{complete_prefix, use_old_file};
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
 pub(crate) use healed::{overwrite, replace_prefix, switch_to};

@@ -71,6 +71,9 @@ pub(crate) struct Scrubbed {
     pub entries: BTreeMap<EntryName, EntryState>,
     /// Why the key index waits to be rebuilt, if it does.
     pub key_damage: Option<String>,
+    /// The ends of the unreadable ranges that the key index has passed, by their starts. While
+    /// there are any, no catalogue is written, so that the next opening tries them again.
+    pub without_keys: BTreeMap<Position, Position>,
     pub index_repairs: u64,
 }
 

@@ -7,6 +7,7 @@ use crate::engine::Engine;
 use crate::error::{ErrorKind, Result};
 use crate::index::consume_queue::ConsumeQueue;
 use crate::log::{Scan, is_damage_at};
+use crate::read::queue::end_of_offline;
 use crate::read::seek_time::{Boundary, Passed, Trust, offset_passing, read_store_ms};
 
 /// The latest store time of the messages that have reached an age.
@@ -35,6 +36,37 @@ impl Cutoff {
     /// Returns the offset of the first message that is too young, or the end of the queue. Also
     /// returns a time before which none of the remaining messages reaches the age.
     pub fn first_young(&self, engine: &Engine, queue: &ConsumeQueue) -> Result<(u64, i64)> {
+        match self.seek_young(engine, queue) {
+            Err(error) if matches!(error.kind(), ErrorKind::Offline | ErrorKind::Io) => {
+                Ok((self.bisect_online(engine, queue)?, i64::MIN))
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Returns the offset after the last old message that is not offline.
+    fn bisect_online(&self, engine: &Engine, queue: &ConsumeQueue) -> Result<u64> {
+        let bounds = queue.bounds();
+        let mut offsets = bounds.min.get()..bounds.max.get();
+        while !offsets.is_empty() {
+            let middle = offsets.start.midpoint(offsets.end);
+            let mut online = middle;
+            while let Some(end) = end_of_offline(engine, queue, online) {
+                online = end;
+            }
+            if let Some((position, store_ms)) = message_from(engine, queue, online)?
+                && online < offsets.end
+                && self.is_old(engine, position, store_ms)?
+            {
+                offsets.start = online + 1;
+            } else {
+                offsets.end = middle;
+            }
+        }
+        Ok(offsets.start)
+    }
+
+    fn seek_young(&self, engine: &Engine, queue: &ConsumeQueue) -> Result<(u64, i64)> {
         let bounds = queue.bounds();
         let min = bounds.min.get();
         let max = bounds.max.get();

@@ -12,7 +12,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::QUEUES;
 use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry, check_backfilled};
 use crate::index::consume_queue::{end_of_placeholders, end_of_unused};
-use crate::log::{DamagedRange, EntryName, FailedFile, LogReader, confirm_damage};
+use crate::log::{DamageCause, DamagedRange, EntryName, FailedFile, LogReader, confirm_damage};
 use crate::options::OnDamage;
 use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, is_light_topic};
 use crate::record::{Content, MIN_RECORD_BYTES, classify};
@@ -388,8 +388,12 @@ impl Batch {
         match wanted {
             Some(true) => self.add(offset, span),
             Some(false) => self.rejected_bytes += u64::from(span.len),
+            None if entry.is_placeholder() && is_corrupt(engine, entry) => {
+                let path = self.reader.segment(span).path();
+                corrupt(engine, "the record is corrupt", path, entry.position.get())?;
+            }
             None if entry.is_placeholder() => {
-                let text = "the message was offline, and is not indexed yet";
+                let text = "the message was offline or unreadable, and is not indexed yet";
                 return Err(Error::new(ErrorKind::Offline, text).with_offset(offset.get()));
             }
             None if is_torn(engine, entry) => return Ok(false),
@@ -458,6 +462,12 @@ pub fn end_of_lost(reader: &LogReader, queue: &ConsumeQueue, offsets: Range<u64>
 #[cold]
 fn is_torn(engine: &Engine, entry: IndexEntry) -> bool {
     engine.directories.registry().end_of_torn(entry.position).is_some()
+}
+
+#[cold]
+fn is_corrupt(engine: &Engine, entry: IndexEntry) -> bool {
+    let damage = confirm_damage(&engine.log, entry.position);
+    damage.is_some_and(|damage| damage.cause == DamageCause::Corrupt)
 }
 
 /// Returns an error, unless the options allow to skip what is corrupt.

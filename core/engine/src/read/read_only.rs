@@ -24,12 +24,15 @@ use crate::directory::{
 use crate::disk::is_not_found;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Workers};
+use crate::engine::bridges::bridged_end;
 use crate::engine::deletions::load_deletions;
 use crate::engine::expirations::load_expirations;
 use crate::engine::losses::{load_losses, losses_path, offline_gaps, read_losses};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentList, SegmentLocation};
-use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
+use crate::files::{ACKNOWLEDGED, OFFSET_TABLE, WATERMARKS, private_dir};
+use crate::index::checkpoint::OffsetTable;
+use crate::index::consume_queue::placeholders::adopt_files;
 use crate::index::consume_queue::{forget, shorten};
 use crate::log::{Scan, StopReason, read_acknowledged};
 use crate::read::saved_ends::{SavedEnds, forget_unlisted};
@@ -112,6 +115,8 @@ struct Seen {
     loss_files: [Option<(u64, u64)>; 2],
     /// The [`stamp`] of the registry when the directories were last listed.
     registry_file: Option<(u64, u64)>,
+    /// The next records are in a bridged range, and no checkpoint after it was found yet.
+    awaits_bridge: bool,
     valid_ends: ValidEnds,
 }
 
@@ -129,6 +134,7 @@ impl ReadOnlyView {
             skipped_to: None,
             tables_failed_ms: None,
             loss_files: [None; 2],
+            awaits_bridge: bridged_end(engine) > log.appended(),
             valid_ends: ValidEnds::default(),
             registry_file: stamp(engine, &registry_path(&engine.root)).ok().flatten(),
         };
@@ -150,8 +156,12 @@ impl ReadOnlyView {
         let before = self.extent();
         let mut has_hidden = self.load_hidden(&mut seen)?;
         retry_reading(|| self.follow_losses(&mut seen))?;
+        let registry_file = stamp(&self.engine, &registry_path(&self.engine.root))?;
+        if seen.registry_file != registry_file || seen.awaits_bridge {
+            retry_reading(|| self.follow_bridge(&mut seen))?;
+        }
         retry_reading(|| self.catch_up(&mut seen))?;
-        retry_reading(|| self.follow_directories(&mut seen))?;
+        retry_reading(|| self.follow_directories(&mut seen, registry_file))?;
         self.follow_skipped(&mut seen)?;
         if forget::take_begun_again(&self.engine.queues) {
             // That queue hides nothing now, but the lists may have been about its new messages.
@@ -367,10 +377,46 @@ impl ReadOnlyView {
         Ok(())
     }
 
+    /// Continues at the writer's checkpoint if its recovery has bridged records that were not read
+    /// here. Only its queues have their offsets.
+    fn follow_bridge(&self, seen: &mut Seen) -> Result<()> {
+        let engine = &self.engine;
+        let registry = read_registry(engine.disk.as_ref(), &engine.root)?;
+        let bridged = registry.and_then(|mut registry| registry.bridged.pop());
+        let end = Position::new(bridged.map_or(0, |range| range.end));
+        seen.awaits_bridge = seen.scan.position() < end;
+        if !seen.awaits_bridge {
+            return Ok(());
+        }
+        let bytes = engine.disk.read(&private_dir(&engine.root).join(OFFSET_TABLE))?;
+        let table = OffsetTable::decode(&bytes.unwrap_or_default());
+        let Some(table) = table.filter(|table| table.last.is_some() && end <= table.position)
+        else {
+            return Ok(());
+        };
+        let directories = self.directories()?;
+        let mut inventory = directories.inventory(self.saved_watermarks()?.as_ref())?;
+        inventory.check_files()?;
+        // A scan would pass a gap among the later ones.
+        inventory.segments.retain(|found| found.base < table.position);
+        let segments = directories.segments(&inventory);
+        engine.log.set_gaps_are_lost(false);
+        *engine.log.segments.write() = segments.clone();
+        engine.log.advance_to(table.position, table.position);
+        for ((topic, id), bounds) in &table.queues {
+            adopt_files(&engine.queues.find_or_create(topic, *id), *bounds, table.position)?;
+        }
+        *engine.queues.times() = table.times.saved();
+        engine.indexer.publish(table.position, table.last.filter(|last| last.0 < table.position));
+        engine.losses.count_change();
+        seen.scan = Scan::new(segments, table.position);
+        seen.awaits_bridge = false;
+        engine.queues.refresh(engine.log.start())
+    }
+
     /// Releases the files of moved segments if the writer has changed its directories: the disk of
     /// a removed one cannot be unmounted while a process maps them.
-    fn follow_directories(&self, seen: &mut Seen) -> Result<()> {
-        let now = stamp(&self.engine, &registry_path(&self.engine.root))?;
+    fn follow_directories(&self, seen: &mut Seen, now: Option<(u64, u64)>) -> Result<()> {
         if seen.registry_file != now {
             self.follow_queue_files();
             self.find_segments(seen, self.engine.log.start())?;
@@ -443,10 +489,10 @@ impl ReadOnlyView {
         Ok(saved.unwrap_or(Position::MAX_STORED))
     }
 
-    /// Returns the end of the last known segment.
+    /// Returns the end of the last known segment, or of a bridged range after it.
     fn known_end(&self, scan: &Scan) -> Position {
         let snapshot = self.engine.log.snapshot();
-        snapshot.last().map_or(scan.position(), |last| last.end())
+        snapshot.last().map_or(scan.position(), |last| last.end().max(scan.position()))
     }
 
     /// Reads all new records, also in new segments.

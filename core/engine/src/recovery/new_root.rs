@@ -143,7 +143,7 @@ pub(super) fn restore_checkpoint(survey: &Survey) -> Result<bool> {
         survey.disk.replace(&private_dir(&survey.root).join(PARKED), parked)?;
     }
     let firsts = table.queues.iter().map(|(name, bounds)| (name.clone(), bounds.min)).collect();
-    table.backfill = Some(Backfill { end: table.position, firsts });
+    table.backfill = Some(Backfill { end: table.position, firsts, skipped: Vec::new() });
     for bounds in table.queues.values_mut() {
         bounds.min = bounds.max;
     }

@@ -5,13 +5,18 @@
 //! file has evidence: the log, the queue's files, the offset table, the floors, or the list of
 //! deleted topics. The result is saved in the floors before any of that evidence is overwritten.
 
+use std::ops::Range;
+
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::engine::deletions::read_deletions;
 use crate::error::Result;
 use crate::index::checkpoint::{Floors, OffsetTable};
+use crate::index::missing::FormerStarts;
+use crate::log::sum_lengths;
 use crate::options::OnDamage;
+use crate::record::MIN_RECORD_BYTES;
 use crate::recovery::scan::Recovery;
-use crate::recovery::survey::Survey;
+use crate::recovery::survey::{Survey, fetches_gaps};
 
 impl Survey {
     /// Announces the gaps that earlier recoveries have left in the queues, before the log is read.
@@ -156,6 +161,33 @@ impl Survey {
         let table = OffsetTable::of_ends(self.flushed().min(end), &all);
         self.directories.write_with_reserve(|| floors.write(self.disk.as_ref(), &table))
     }
+}
+
+/// Returns the saved starts of the rebuilt queues that have no message before a gap of the `log`.
+/// `offline` are the gaps that were not abandoned.
+pub(super) fn former_starts(
+    survey: &Survey,
+    log: Range<Position>,
+    offline: &[Range<Position>],
+) -> Result<FormerStarts> {
+    let gaps = survey.snapshot.gaps_in(log.clone());
+    let mut starts = FormerStarts::default();
+    let Some(table) = &survey.offset_table else { return Ok(starts) };
+    let Some(gap) = offline.first().or(gaps.first()) else { return Ok(starts) };
+    if log.start == Position::ZERO || fetches_gaps(survey) {
+        return Ok(starts);
+    }
+    starts.gap = gap.clone();
+    let room = sum_lengths(&gaps) / MIN_RECORD_BYTES;
+    for queue in survey.queues.all() {
+        let name = (queue.topic().to_owned(), queue.id());
+        let former = table.queues.get(&name).map_or(QueueOffset::ZERO, |bounds| bounds.min);
+        let min = queue.entry_bounds().min;
+        if (1..=room).contains(&min.since(former)) && queue.first_at(gap.start)? == min.get() {
+            starts.offsets.insert(name, former);
+        }
+    }
+    Ok(starts)
 }
 
 fn raise(ends: &mut NextOffsets, key: &(String, u32), end: QueueOffset) {

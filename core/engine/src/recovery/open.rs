@@ -11,6 +11,7 @@ use std::sync::atomic::AtomicU64;
 
 use super::gaps::{allow_gaps, end_at_unknown_gap, index_until_gap, settle_end};
 use super::new_root::restore_checkpoint;
+use super::offsets::former_starts;
 use super::survey::{Gaps, fetches_gaps, is_new_root, may_continue_partly, why_all_are_needed};
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
@@ -435,8 +436,12 @@ impl Survey {
         let indexer = Indexer::new(log.acknowledged_end().min(limit), last, &self.disk.limits());
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
         let unflushed_from = if self.was_left_open() { Some(from) } else { None };
+        let mut losses = Losses::default();
+        if !is_restored || built_with_gaps {
+            losses.former_starts = former_starts(&self, start..expected, &report.offline)?;
+        }
         let table = self.offset_table.take().filter(|_| is_restored);
-        let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
+        let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints, losses));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
         engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));
         engine.log.damage.witness.get_or_init(|| Arc::<Engine>::downgrade(&engine));
@@ -454,6 +459,7 @@ impl Survey {
         keys: KeyIndex,
         indexer: Indexer,
         checkpoints: Checkpoints,
+        losses: Losses,
     ) -> Engine {
         let options = self.options_in_effect(keys.shape());
         let encoding = Encoding {
@@ -478,7 +484,7 @@ impl Survey {
             queues: self.queues,
             directories: self.directories,
             checkpoints,
-            losses: Losses::default(),
+            losses,
             unlogged: Unlogged::default(),
             waiting: Waiters::default(),
             tail_interest: Interest::default(),

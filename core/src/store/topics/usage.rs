@@ -58,7 +58,7 @@ pub(super) fn bytes_of(
     for &offset in jobs.pending.range(bounds.min.get()..) {
         bytes += sum_bytes(queue, offset..offset + 1)?;
     }
-    Ok(bytes)
+    Ok(bytes + jobs.awaited_bytes)
 }
 
 /// Returns the number and the bytes of the dead letters that the cursors of a topic hold. `sum`

@@ -8,14 +8,12 @@ use spanlog::config::{Placement, Role};
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
-use spanlog::repair::{FindingKind, Verification};
-use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    NOW_MS, ROOT, TOPIC, append, bare_options, files, fixed_clock, forget_end, open, open_at,
-    options, survivors,
+    NOW_MS, ROOT, TOPIC, append, bare_options, files, forget_end, open, open_at, options,
 };
 
 use super::{abandon, active_directory, copy, has_alarm, open_backup, with_id};
@@ -43,35 +41,6 @@ fn a_corrupt_sector_in_the_only_image_of_a_journal_costs_only_its_entries() {
     let store = open(&disk, bare_options()).unwrap();
     assert!(has_alarm(&store));
     known_fault("bad-journal-needs-a-repair", store.state("second").is_ok());
-}
-
-#[test]
-fn a_crash_leaves_no_trace_in_the_key_index_of_a_restored_store() {
-    let disk = Arc::new(MemDisk::new());
-    append(&open(&disk, options()).unwrap(), 0..6);
-    let store = open(&disk, options()).unwrap();
-    copy(&store, &open_backup(&disk, "/backup")).unwrap();
-    let directory = active_directory(&store);
-    let disk = Arc::new(disk.kill());
-    // The header has the store time of a message that the crash has taken.
-    let (index, _) = files(disk.as_ref(), &Path::new(ROOT).join("index")).remove(0);
-    disk.flip(&index, 15, 1).unwrap();
-    abandon(&disk, &directory).close().unwrap();
-    open(&disk, bare_options()).unwrap().restore("/backup").unwrap();
-    let mut verification = Verification::on(disk, fixed_clock(), ROOT, &bare_options()).unwrap();
-    verification.run().unwrap();
-    let has_trace = verification.findings().iter().any(|found| found.kind == FindingKind::Key);
-    known_fault("crash-leaves-traces-of-keys", !has_trace);
-}
-
-#[test]
-fn the_lag_counts_only_messages_that_exist() {
-    let disk = Arc::new(MemDisk::new());
-    append(&open(&disk, options()).unwrap(), 0..100);
-    let store = abandon(&disk, Path::new("/d1"));
-    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
-    let count = survivors(&store).numbers.len() as u64;
-    known_fault("counts-include-unused-offsets", cursor.lag().unwrap().messages == count);
 }
 
 /// Returns options with which the directories take turns.
@@ -170,32 +139,6 @@ fn keeps_its_end(offset: u64) -> bool {
     forget_end(&disk);
     let end = abandon(&disk, &last).watermarks().unwrap().appended;
     end.get() < 1 << 28
-}
-
-/// The rebuilt queue has no message before the lost one, as if retention had deleted that.
-#[test]
-fn the_first_message_of_a_queue_is_reported_as_lost_after_a_rebuild() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    let begin_segment = || store.append(&Message::new("filler", 0, &[0; 3000])).unwrap().position;
-    begin_segment();
-    let start = begin_segment();
-    assert_eq!(store.trim(start).unwrap(), start);
-    begin_segment();
-    store.append(&Message::new("rare", 0, b"lost")).unwrap();
-    let lost = store.segments().unwrap().pop().unwrap().path.parent().unwrap().to_owned();
-    begin_segment();
-    store.append(&Message::new("rare", 0, b"kept")).unwrap();
-    store.close().unwrap();
-    disk.lose(&lost);
-    disk.lose(&Path::new(ROOT).join("consumequeue"));
-    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
-    store.remove_directory(&lost).unwrap();
-    let losses = store.losses().unwrap();
-    let topics: Vec<_> =
-        losses.iter().flat_map(|loss| &loss.queues).map(|row| &row.topic).collect();
-    assert!(topics.iter().any(|topic| *topic == "filler"), "{losses:?}");
-    known_fault("rebuild-hides-first-losses", topics.iter().any(|topic| *topic == "rare"));
 }
 
 #[test]

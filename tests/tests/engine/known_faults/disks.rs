@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::bridges::{bridged, finish_jobs, without};
+use crate::bridges::{bridged, finish_jobs};
 use spanlog::config::Role;
 use spanlog::embedding::Task;
-use spanlog::internal::disk::{Access, Disk, MemDisk};
+use spanlog::internal::disk::MemDisk;
 use spanlog::{CursorOptions, ErrorKind, Message, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
@@ -82,22 +82,6 @@ fn unused_offsets_are_not_missed_after_a_rebuild() {
     let store = machine.open(options());
     let (_, missed) = finish_jobs(&store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap());
     known_fault("unused-offsets-count-as-messages", missed == 0);
-}
-
-#[test]
-fn a_reader_sees_later_messages_while_the_end_of_a_crash_is_offline() {
-    let machine = Machine::default();
-    let store = machine.open(options());
-    append(&store, 0..3);
-    let dir = active_directory(&store);
-    let machine = without(machine.mem.kill(), &dir);
-    machine.set_unmounted(None);
-    let reader = machine.open(bare_options().read_only(true));
-    machine.set_unmounted(Some(&dir));
-    let store = machine.open(options());
-    store.append_durable(&Message::new("later", 0, b"")).unwrap();
-    let has_message = reader.refresh().is_ok() && reader.bounds("later", 0).unwrap().is_some();
-    known_fault("offline-range-stops-later-messages", has_message);
 }
 
 #[test]
@@ -208,18 +192,4 @@ pub fn next_offset_in_a_new_root(before_closing: fn(&Store)) -> u64 {
 fn a_new_root_knows_the_ends_of_many_queues_after_a_broker() {
     let offset = next_offset_in_a_new_root(|store| store.hand_over().unwrap());
     known_fault("lost-root-forgets-offsets", offset == 1);
-}
-
-#[test]
-fn a_segment_that_was_never_durable_is_not_reported_as_lost() {
-    let machine = Machine::default();
-    let store = machine.open(options());
-    append(&store, 0..1);
-    let ceilings = Path::new(ROOT).join(".spanlog/ceilings");
-    machine.mem.open(&ceilings, Access::Write).unwrap().sync().unwrap();
-    let machine = without(machine.mem.crash(&mut || false), &active_directory(&store));
-    machine.open(options()).close().unwrap();
-    machine.end_faults();
-    let losses = machine.open(options()).losses().unwrap();
-    known_fault("unused-offsets-count-as-messages", losses.is_empty());
 }

@@ -34,7 +34,7 @@ pub fn trim_all(store: &Store) {
 }
 
 /// Loses a directory of the closed store, and returns the store that has abandoned it.
-fn abandon(disk: &Arc<MemDisk>, dir: &Path) -> Store {
+pub fn abandon(disk: &Arc<MemDisk>, dir: &Path) -> Store {
     disk.lose(dir);
     let store = open(disk, bare_options().allow_offline(true)).unwrap();
     store.remove_directory(dir).unwrap();

@@ -1,5 +1,6 @@
 //! Checkpoints: save how far the log and its queues are durable.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -18,7 +19,7 @@ use crate::files::segment::Segment;
 use crate::files::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
 use crate::index::consume_queue::{
-    IndexEntry, backfill, backfill_end, forget, is_forgotten, release, shorten,
+    Bounds, IndexEntry, backfill, backfill_end, forget, is_forgotten, release, shorten,
 };
 use crate::index::key_index::{Catalogue, Shape};
 use crate::log::{Log, LogState, Purpose};
@@ -129,11 +130,14 @@ impl<'a> Checkpointer<'a> {
         let indexing = engine.indexer.lock();
         let (position, last) = engine.indexer.progress();
         let times = engine.queues.times().saved();
-        let keys = engine.keys.begin_sync(clean);
+        let has_all_keys = engine.log.damage.with_scrub(|scrub| scrub.without_keys.is_empty());
+        let keys = if has_all_keys { engine.keys.begin_sync(clean) } else { None };
         drop(indexing);
         let start = engine.queues.start();
         let backfill = backfill::remaining(&engine.queues);
-        let queues = engine.queues.bounds();
+        let mut queues = engine.queues.bounds();
+        let backfill = backfill::with_skipped(&engine.queues, backfill);
+        let lacks_starts = keep_former_starts(engine, &mut queues);
         let reservations = engine.queues.reservations();
         engine.flush_behind_appender()?;
         engine.write_entries(may_retry_queues(engine));
@@ -144,6 +148,7 @@ impl<'a> Checkpointer<'a> {
         // An offset table without a last record matches no log that has any, so the next open
         // rebuilds the queues. See `Checkpoints::built_with_gaps`.
         let needs_rebuild = occasion == Occasion::Rewriting
+            || lacks_starts
             || checkpoints.built_with_gaps()
             || engine.queues.has_lost_file();
         let known = if needs_rebuild { None } else { last };
@@ -217,7 +222,10 @@ impl<'a> Checkpointer<'a> {
             engine.disk.sync_dir(&dir)?;
         }
         engine.keys.rebuild_from(engine.log.start(), shape);
-        engine.log.damage.with_scrub(|scrub| scrub.key_damage = None);
+        engine.log.damage.with_scrub(|scrub| {
+            scrub.key_damage = None;
+            scrub.without_keys.clear();
+        });
         Ok(())
     }
 
@@ -500,4 +508,20 @@ fn are_watermarks_due(engine: &Engine, saved_ms: Option<i64>, now_ms: i64) -> bo
     let growth = engine.log.durable().since(saved);
     let is_old = saved_ms.is_none_or(|ms| ms.abs_diff(now_ms) >= WATERMARKS_MS);
     growth >= Slots::WORTHWHILE_BYTES || growth > 0 && is_old
+}
+
+/// Lowers the bounds of the queues whose first records are offline, so that the next rebuild knows
+/// of these too. Returns true if there are any.
+fn keep_former_starts(engine: &Engine, queues: &mut BTreeMap<(String, u32), Bounds>) -> bool {
+    if !engine.checkpoints.built_with_gaps() && !engine.log.status.is(LogState::EndMissing) {
+        return false;
+    }
+    let mut is_changed = false;
+    for (name, bounds) in queues {
+        if let Some(former) = engine.losses.former_starts.of(name, engine.log.start()) {
+            bounds.min = former.min(bounds.min);
+            is_changed = true;
+        }
+    }
+    is_changed
 }

@@ -110,6 +110,13 @@ impl OffsetTable {
         if table.backfill_end() > table.position {
             return None;
         }
+        let mut end = Position::ZERO;
+        for range in table.backfill.iter().flat_map(|backfill| &backfill.skipped) {
+            if range.start < end || range.is_empty() || range.end > table.position {
+                return None;
+            }
+            end = range.end;
+        }
         if table.position > Position::MAX_STORED || !table.times.is_within_limits() {
             return None;
         }

@@ -1,6 +1,7 @@
 //! The consume queues of a store. Records are applied to them in log order.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Once, Weak};
@@ -79,6 +80,8 @@ pub(super) struct Worklists {
     pub(super) changed: Vec<Arc<ConsumeQueue>>,
     /// Queues with new entries whose waiters were not notified yet.
     pub(super) grown: Vec<Arc<ConsumeQueue>>,
+    /// The ranges of the log that the backfill has to read again.
+    pub(super) skipped: Vec<Range<Position>>,
 }
 
 /// What [`Queues::sync`] keeps from one call to the next.

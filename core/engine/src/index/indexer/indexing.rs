@@ -4,16 +4,21 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::disk::is_device_error;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry, Queues};
 use crate::index::indexer::backlog::{Backlog, RecordKeys};
 use crate::index::indexer::pending::{Pending, RecordInfo};
 use crate::index::key_index::{KeyIndex, KeyWriter, hash_record};
-use crate::log::{Chunk, Log, LogReader};
+use crate::log::{Chunk, DamageCause, DamagedRange, Log, LogReader, read_around};
+use crate::record::MessageView;
 
 /// Records per step: enough to spread its fixed cost, and few enough not to delay a waiting
 /// reader.
 pub(crate) const STEP_RECORDS: usize = 4096;
+
+/// Bytes of a batch that is read around bad sectors.
+const AROUND_BYTES: u64 = 1 << 20;
 
 /// The state of the index step, protected by the index lock.
 #[derive(Debug, Default)]
@@ -246,7 +251,7 @@ impl Indexing {
         let expects_repair = log.raw().expects_repair();
         let is_given_up = !expects_repair && log.damage.peers.get().is_some();
         let mut corrupt = None;
-        let walked = log.walk_chunk(range.start, &mut |view| {
+        let mut add = |view: &MessageView<'_>| {
             let position = view.position();
             if corrupt.is_none() {
                 corrupt = log.raw().check_repaired(view).err().map(|error| (position, error));
@@ -263,12 +268,17 @@ impl Indexing {
                     writer.advance(position);
                 }
             }
-        });
+        };
+        let mut walked = log.walk_chunk(range.start, &mut add).map(|chunk| chunk.end);
+        if !expects_repair && walked.as_ref().is_err_and(|error| is_unreadable(log, &range, error))
+        {
+            walked = pass_bad_sectors(log, &range, &mut add).or(walked);
+        }
         outcome?;
         let error = match (corrupt, walked) {
             (Some((position, _)), _) if position > range.start => return Ok(position),
             (Some((_, error)), _) => return Err(error),
-            (None, Ok(chunk)) => return Ok(chunk.end),
+            (None, Ok(end)) => return Ok(end),
             (None, Err(error)) => error,
         };
         let is_corrupt = error.kind() == ErrorKind::Corrupt;
@@ -295,6 +305,37 @@ impl Indexing {
             self.failure = text;
         }
     }
+}
+
+/// Returns true if damage may explain the `error` of a read at the start of `range`.
+fn is_unreadable(log: &Log, range: &Range<Position>, error: &Error) -> bool {
+    is_device_error(error)
+        || log.damage.find(range.start).is_some_and(|one| one.cause == DamageCause::Unreadable)
+}
+
+/// Visits the readable records at the start of `range`, and returns where to continue. Notes that
+/// the key index lacks the others.
+#[cold]
+fn pass_bad_sectors(
+    log: &Log,
+    range: &Range<Position>,
+    visit: &mut dyn FnMut(&MessageView<'_>),
+) -> Result<Position> {
+    let first = range.start..range.end.min(range.start + AROUND_BYTES);
+    // Copies, because no key may be added if an error hides the damage before it.
+    let mut records = Vec::new();
+    let (end, damaged) = match log.damage.find(range.start) {
+        Some(listed) => (listed.positions.end, vec![listed]),
+        None => read_around(log, &first, &mut |view| records.push(view.bytes().to_vec()))?,
+    };
+    for DamagedRange { positions, .. } in damaged {
+        log.damage.suspect(positions.clone());
+        log.damage.with_scrub(|scrub| scrub.without_keys.insert(positions.start, positions.end));
+    }
+    for record in &records {
+        visit(&MessageView::parse(record).expect("the record was checked"));
+    }
+    Ok(end.min(range.end))
 }
 
 impl Run {

@@ -160,7 +160,7 @@ impl KeyIndex {
     }
 
     /// Deletes index files that are not in the list, before the first new one is created.
-    pub(super) fn remove_stray_files(&self) -> Result<()> {
+    pub(crate) fn remove_stray_files(&self) -> Result<()> {
         if !self.has_stray_files.load(Ordering::Relaxed) {
             return Ok(());
         }

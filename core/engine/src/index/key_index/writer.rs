@@ -49,6 +49,25 @@ impl KeyIndex {
         last.is_dirty.store(true, Ordering::Relaxed);
         self.sync()
     }
+
+    /// Has [`KeyIndex::finish_recovery`] correct the time in the header of the last file, if an
+    /// earlier call has lacked its last record. Requires: no more entries are added.
+    pub(crate) fn check_end_time(
+        &self,
+        store_ms: impl FnOnce(Position) -> Result<Option<i64>>,
+    ) -> Result<()> {
+        let files = self.files();
+        let Some(last) = files.last().filter(|_| self.is_writable()) else { return Ok(()) };
+        if self.active.lock().is_some() || last.summary().count <= 1 {
+            return Ok(());
+        }
+        if let Some(end_ms) = store_ms(last.end())?
+            && last.segment.map()?.load_u64(END_MS)? != end_ms.cast_unsigned()
+        {
+            last.linked.store(false, Ordering::Release);
+        }
+        Ok(())
+    }
 }
 
 impl Drop for KeyWriter<'_> {

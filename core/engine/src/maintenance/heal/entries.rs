@@ -12,7 +12,7 @@ use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::engine::losses::describe;
 use crate::error::Result;
-use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill_end};
+use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill, backfill_end};
 use crate::index::key_index::hash_record;
 use crate::record::{MIN_RECORD_BYTES, MessageView};
 
@@ -80,6 +80,9 @@ impl<'a> Entries<'a> {
             return Ok(Listing::Unassigned);
         };
         if let Some((_, entry)) = queue.next_entry(offset, offset + 1)? {
+            if entry.is_placeholder() && entry.position < self.indexed.end {
+                return Ok(Listing::Unindexed);
+            }
             let expected = IndexEntry::of(view, &engine.options.delay_levels);
             // A time of delivery depends on the options.
             let is_time = i32::try_from(expected.tag_code).is_err();
@@ -148,6 +151,10 @@ impl<'a> Entries<'a> {
     /// Returns true if `range` is indexed, and no queue has an entry or a filler for it.
     pub(super) fn rules_out_messages(&self, range: &Range<Position>) -> Result<bool> {
         let is_indexed = self.indexed.start <= range.start && range.end <= self.indexed.end;
+        let skipped = backfill::skipped(&self.engine.queues);
+        if skipped.iter().any(|other| other.start < range.end && range.start < other.end) {
+            return Ok(false);
+        }
         Ok(is_indexed && describe(self.engine, slice::from_ref(range))?[0].runs.is_empty())
     }
 

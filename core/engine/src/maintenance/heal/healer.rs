@@ -12,7 +12,7 @@ use crate::base::offsets::Position;
 use crate::directory::list_aside;
 use crate::directory::retention::Directory;
 use crate::engine::Engine;
-use crate::engine::backfill::finish_backfill;
+use crate::engine::backfill::{index_skipped, is_backfilling, take_step};
 use crate::engine::background::Checkpointer;
 use crate::engine::bridges::{require_no_bridge, try_close_bridges};
 use crate::engine::damage::{report_damage, review_damage};
@@ -172,7 +172,11 @@ impl Healer<'_> {
         if self.lost.is_empty() {
             return Ok(());
         }
-        finish_backfill(engine)?;
+        while is_backfilling(engine) {
+            engine.check_open()?;
+            take_step(engine)?;
+        }
+        index_skipped(engine);
         if !is_following {
             end_incomplete_segment(log)?;
         }
@@ -261,6 +265,7 @@ impl Healer<'_> {
             settled = self.forget_unused_offsets().and_then(|()| self.close_empty_gaps());
         }
         review_damage(engine);
+        index_skipped(engine);
         try_close_bridges(engine);
         let change = engine.directories.begin_change()?;
         if self.progress.has_stale_keys {

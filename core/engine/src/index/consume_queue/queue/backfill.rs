@@ -1,28 +1,33 @@
 //! The queues of a new root, whose older messages get their entries later, newest first. Such a
 //! queue starts at `lost_from`, and has entries from `min` on.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 
+use super::placeholders::first_within;
 use super::{ConsumeQueue, awaits_backfill};
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::error::Result;
 use crate::files::segment::Segment;
 use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::index::consume_queue::queues::Queues;
+use crate::record::MIN_RECORD_BYTES;
 
 /// Number of fillers that are written at a time.
 const FILLER_ENTRIES: u64 = 4096;
 
 /// The messages that have yet to be indexed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Backfill {
     /// Their records are before this position.
     pub(crate) end: Position,
     /// The first one of each queue. Retention may have deleted it.
     pub(crate) firsts: NextOffsets,
+    /// See [`skipped`].
+    pub(crate) skipped: Vec<Range<Position>>,
 }
 
 /// The entries of consecutive messages.
@@ -30,11 +35,15 @@ pub(crate) struct Backfill {
 pub(crate) struct Run {
     pub(crate) first: u64,
     pub(crate) entries: Vec<u8>,
-    /// Whether the checksums of the first record are valid.
-    pub(crate) is_verified: bool,
 }
 
 impl Run {
+    /// Returns the entries with their offsets.
+    pub(crate) fn decode(&self) -> impl Iterator<Item = (u64, IndexEntry)> {
+        let entries = self.entries.chunks(INDEX_ENTRY_BYTES as usize);
+        (self.first..).zip(entries.map_while(IndexEntry::decode))
+    }
+
     pub(crate) fn end(&self) -> u64 {
         self.first + self.entries.len() as u64 / INDEX_ENTRY_BYTES
     }
@@ -48,6 +57,23 @@ pub(crate) fn backfill_end(queues: &Queues) -> Position {
 
 pub(crate) fn set_end(queues: &Queues, end: Position) {
     queues.storage.backfill_end.store(end.get(), Ordering::Release);
+}
+
+/// Returns the damaged ranges that the backfill has passed, in order. The offsets whose records
+/// may be there have placeholders.
+pub(crate) fn skipped(queues: &Queues) -> Vec<Range<Position>> {
+    queues.worklists.lock().skipped.clone()
+}
+
+pub(crate) fn set_skipped(queues: &Queues, ranges: Vec<Range<Position>>) {
+    queues.worklists.lock().skipped = ranges;
+}
+
+/// Completes the result of [`remaining`]. Requires: the bounds were read in between, so that no
+/// placeholder is saved without its range.
+pub(crate) fn with_skipped(queues: &Queues, left: Option<Backfill>) -> Option<Backfill> {
+    let skipped = skipped(queues);
+    if skipped.is_empty() { left } else { Some(Backfill { skipped, ..left.unwrap_or_default() }) }
 }
 
 /// Returns the offset before which the messages of a queue have yet to be indexed, or 0.
@@ -65,6 +91,7 @@ pub(crate) fn resume(queues: &Queues, saved: &Backfill) {
             queue.lost_from.store(first.get(), Ordering::Release);
         }
     }
+    set_skipped(queues, saved.skipped.clone());
     set_end(queues, saved.end);
 }
 
@@ -81,24 +108,37 @@ pub(crate) fn remaining(queues: &Queues) -> Option<Backfill> {
             firsts.insert((queue.topic().to_owned(), queue.id()), QueueOffset::new(first));
         }
     }
-    Some(Backfill { end, firsts })
+    Some(Backfill { end, firsts, skipped: Vec::new() })
 }
 
-/// Writes a run before the first entry of a queue, with fillers in between. Ignores one whose
-/// offsets do not fit. The next checkpoint makes it durable.
-pub(crate) fn prepend(queues: &Queues, queue: &Arc<ConsumeQueue>, run: &Run) -> Result<()> {
+/// Writes a run before the first entry of a queue. The offsets in between get fillers, unless their
+/// records may be in a `skipped` range. Ignores a run whose offsets do not fit. The next checkpoint
+/// makes it durable.
+pub(crate) fn prepend(
+    queues: &Queues,
+    queue: &Arc<ConsumeQueue>,
+    run: &Run,
+    skipped: &[Range<Position>],
+) -> Result<()> {
     let min = backfilled_from(queue);
     let wanted = queue.lost_from.load(Ordering::Acquire);
-    if min < run.end() || run.end() <= wanted || run.end() < min && !run.is_verified {
+    if min < run.end() || run.end() <= wanted {
         return Ok(());
     }
     let files = &queue.files;
     let first = IndexEntry::decode(&run.entries).expect("a run has an entry");
-    let next = match queue.next_entry(min, queue.entry_bounds().max.get())? {
-        Some((_, next)) => next,
-        None => IndexEntry { position: backfill_end(queues), ..IndexEntry::FILLER },
+    let last = &run.entries[run.entries.len() - INDEX_ENTRY_BYTES as usize..];
+    let last = IndexEntry::decode(last).expect("a run has an entry");
+    let next = first_entry(queue)?;
+    let filler = match first_within(skipped, last.position, next) {
+        Some(range) => IndexEntry::placeholder(range.end),
+        None => {
+            let position = backfill_end(queues).max(last.end());
+            let next = next.unwrap_or(IndexEntry { position, ..IndexEntry::FILLER });
+            IndexEntry::filler_before(next, files.segment_len())
+        }
     };
-    let filler = IndexEntry::filler_before(next, files.segment_len()).encode();
+    let filler = filler.encode();
     change_files(queues, queue, || {
         files.extend_down_to(run.first, IndexEntry::filler_before(first, files.segment_len()))?;
         let mut changed = files.write(run.first, &run.entries)?;
@@ -112,13 +152,40 @@ pub(crate) fn prepend(queues: &Queues, queue: &Arc<ConsumeQueue>, run: &Run) -> 
     if run.first <= wanted { finish(queues, queue) } else { Ok(()) }
 }
 
+/// Gives a queue placeholders for the first messages that it still lacks, as far as they fit into
+/// the `skipped` ranges before its first entry.
+pub(crate) fn prepend_skipped(
+    queues: &Queues,
+    queue: &Arc<ConsumeQueue>,
+    skipped: &[Range<Position>],
+) -> Result<()> {
+    if skipped.is_empty() || !awaits_backfill(queue) {
+        return Ok(());
+    }
+    let end = first_entry(queue)?.map_or(Position::MAX_STORED, |entry| entry.position);
+    let earlier = skipped.iter().take_while(|range| range.end <= end);
+    let room: u64 = earlier.map(|range| (range.end - range.start) / MIN_RECORD_BYTES).sum();
+    let min = backfilled_from(queue);
+    let first = min.saturating_sub(room).max(queue.lost_from.load(Ordering::Acquire));
+    if first >= min {
+        return Ok(());
+    }
+    let entries = IndexEntry::placeholder(skipped[0].end).encode().into();
+    prepend(queues, queue, &Run { first, entries }, skipped)
+}
+
+fn first_entry(queue: &ConsumeQueue) -> Result<Option<IndexEntry>> {
+    let bounds = queue.entry_bounds();
+    Ok(queue.next_entry(bounds.min.get(), bounds.max.get())?.map(|(_, entry)| entry))
+}
+
 /// Makes a queue start with its first entry.
 pub(crate) fn finish(queues: &Queues, queue: &Arc<ConsumeQueue>) -> Result<()> {
     if !awaits_backfill(queue) {
         return Ok(());
     }
     let bounds = queue.entry_bounds();
-    if let Some((_, first)) = queue.next_entry(bounds.min.get(), bounds.max.get())? {
+    if let Some(first) = first_entry(queue)? {
         // RocketMQ expects that positions never decrease, not even those of fillers.
         let filler = IndexEntry::filler_before(first, queue.files.segment_len());
         change_files(queues, queue, || queue.files.fill(0..bounds.min.get(), filler))?;

@@ -11,15 +11,15 @@ use crate::index::consume_queue::{ConsumeQueue, IndexEntry};
 
 impl ConsumeQueue {
     /// Returns the offsets of the messages in each of the `gaps`, which are in order, with the
-    /// index of the gap. The log begins at `start`, and the queue has assigned the offsets below
-    /// `end`.
+    /// index of the gap. `start` is the first offset that retention has not deleted, if that is
+    /// known. The queue has assigned the offsets below `end`.
     ///
     /// A rebuilt queue has fillers instead of the entries of missing messages. They count for the
     /// first gap after the message before them.
     pub(crate) fn offsets_in(
         &self,
         gaps: &[Range<Position>],
-        start: Position,
+        start: Option<u64>,
         end: u64,
     ) -> Result<Vec<(usize, Range<u64>)>> {
         let first = self.first_in_files()?;
@@ -34,7 +34,7 @@ impl ConsumeQueue {
                     Some((offset, _)) => offset,
                     None => self.entry_bounds().max.get(),
                 };
-                from = if start == Position::ZERO { 0 } else { kept };
+                from = start.map_or(kept, |start| start.min(kept));
             }
             let after = match next {
                 Some((_, entry)) if entry.position < gap.end => {

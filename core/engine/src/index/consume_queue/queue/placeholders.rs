@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use super::ConsumeQueue;
+use super::{Bounds, ConsumeQueue, begin_again};
 use crate::base::offsets::{Position, QueueOffset};
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::IndexEntry;
@@ -14,11 +14,13 @@ const CHUNK_ENTRIES: u64 = 1024;
 
 /// What it means that the log has no record for a placeholder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Absence {
+pub(crate) enum Absence<'a> {
     /// The offset never had one.
     Unused,
     /// The record may have been in a part that is lost or corrupt.
     Lost,
+    /// Likewise, unless it can be in one of these ranges, which are read again later.
+    Skipped(&'a [Range<Position>]),
 }
 
 /// Returns the offset after the last entry that was added, visible or not.
@@ -52,16 +54,37 @@ fn end_of_run(queue: &ConsumeQueue, from: u64, is_in_run: fn(IndexEntry) -> bool
     }
 }
 
+/// Returns the first of the ordered `ranges` that ends after `position`, unless it follows `next`.
+pub(super) fn first_within(
+    ranges: &[Range<Position>],
+    position: Position,
+    next: Option<IndexEntry>,
+) -> Option<&Range<Position>> {
+    let range = ranges.get(ranges.partition_point(|range| range.end <= position))?;
+    next.is_none_or(|next| range.start < next.position).then_some(range)
+}
+
 /// Replaces the placeholders that point into `range`, durably. `found` has the offsets and entries
 /// of the records there, in order. The call may be repeated after an error or a crash.
 pub(crate) fn resolve(
     queue: &ConsumeQueue,
     range: &Range<Position>,
     found: &[(u64, IndexEntry)],
-    absence: Absence,
+    absence: Absence<'_>,
 ) -> Result<()> {
-    let (first, _) = queue.bracket(range.start, queue.first_in_files()?)?;
-    let (_, after) = queue.bracket(range.end, first)?;
+    let low = queue.first_in_files()?;
+    let (mut first, _) = queue.bracket(range.start, low)?;
+    let (_, mut after) = queue.bracket(range.end, first)?;
+    if let Absence::Skipped(_) = absence {
+        // A placeholder only points to the first range that may have its record, and an interrupted
+        // call leaves them out of order.
+        while first > low && !has_message(queue, first - 1)? {
+            first -= 1;
+        }
+        while let Some((offset, _)) = after.filter(|(_, entry)| entry.is_placeholder()) {
+            after = queue.next_entry(offset + 1, queue.entry_bounds().max.get())?;
+        }
+    }
     let end = after.map_or(queue.entry_bounds().max.get(), |(offset, _)| offset);
     let mut old = Vec::new();
     queue.visit(QueueOffset::new(first), QueueOffset::new(end), &mut |offset, entry| {
@@ -80,8 +103,18 @@ pub(crate) fn resolve(
             Ok(at) => found[at].1,
             // Only a placeholder has this size, or a filler that an earlier call has begun.
             Err(_) if entry.size != 1 && !entry.is_placeholder() => entry,
-            Err(_) if absence == Absence::Unused => filler.to_unused(),
-            Err(_) => filler,
+            Err(at) => match absence {
+                Absence::Unused => filler.to_unused(),
+                Absence::Lost => filler,
+                Absence::Skipped(_) if !entry.is_placeholder() => filler,
+                Absence::Skipped(_) if entry.position >= range.end => entry,
+                Absence::Skipped(ranges) => {
+                    let previous = found[..at].last().map(|(_, previous)| previous.position);
+                    let from = previous.unwrap_or(entry.position.min(range.start));
+                    let other = first_within(ranges, from, next);
+                    other.map_or(filler, |other| IndexEntry::placeholder(other.end))
+                }
+            },
         };
         if !new.is_filler() {
             next = Some(new);
@@ -104,6 +137,10 @@ pub(crate) fn resolve(
     Ok(())
 }
 
+fn has_message(queue: &ConsumeQueue, offset: u64) -> Result<bool> {
+    Ok(queue.next_entry(offset, offset + 1)?.is_some_and(|(_, entry)| !entry.is_placeholder()))
+}
+
 /// Returns what is written before `new`, so that neither a reader nor a crash finds a message with
 /// the wrong position, or a filler in the place of a message.
 fn halfway(old: IndexEntry, new: IndexEntry) -> IndexEntry {
@@ -116,4 +153,30 @@ fn halfway(old: IndexEntry, new: IndexEntry) -> IndexEntry {
     } else {
         new.to_placeholder()
     }
+}
+
+/// In a read-only store: reads the entries within `bounds` from the files of the writing process,
+/// which replaces the placeholders there. Leaves out those of the records from `end` on.
+pub(crate) fn adopt_files(queue: &ConsumeQueue, bounds: Bounds, end: Position) -> Result<()> {
+    let mut state = queue.state.0.lock();
+    let mut max = bounds.max.get();
+    queue.files.load(max)?;
+    queue.files.refresh()?;
+    while max > bounds.min.get() && queue.files.get(max - 1)?.is_some_and(|one| one.position >= end)
+    {
+        max -= 1;
+    }
+    if max < queue.max.load(Ordering::Acquire) {
+        begin_again(queue, &mut state);
+        queue.files.load(max)?;
+    }
+    state.entries.clear();
+    state.first = max;
+    queue.is_open.store(true, Ordering::Release);
+    queue.min_until.store(0, Ordering::Release);
+    queue.min.store(bounds.min.get(), Ordering::Release);
+    queue.written.store(max, Ordering::Release);
+    queue.raise_next(max);
+    queue.set_max(max);
+    Ok(())
 }

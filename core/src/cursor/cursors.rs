@@ -431,6 +431,7 @@ impl Cursors {
         }
         remove_unwritten(&self.engine, &entry, &mut state, i64::MAX);
         state.dead_from = end_of_letters(&self.engine, to);
+        state.sent_letters.clear();
         state.moved_letters = Moved::default();
         state.is_redriving = false;
         self.put_into(&mut entries, topic, to, state)?;

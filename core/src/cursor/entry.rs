@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -16,7 +17,7 @@ use crate::cursor::pages::{
     Part, encode_changes, encode_moved, reduce_detail, saved_parts, set_unsaved,
 };
 use crate::cursor::progress::Detail;
-use crate::cursor::state::{CursorState, encode_settings};
+use crate::cursor::state::{CursorState, encode_settings, join};
 use crate::cursor::tally::Tally;
 use crate::cursor::time::CursorTime;
 use crate::cursor::view::CursorView;
@@ -152,6 +153,33 @@ impl Entry {
         }
         // Also after an error, so that this process does not send the letters again.
         state.dead_from = offset;
+        self.save_letters(state)
+    }
+
+    /// Like [`Entry::set_dead_from`], for letters that may follow one which is still dead.
+    pub fn add_sent(&self, state: &mut CursorState, offsets: Range<u64>) -> Result<()> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        state.sent_letters.push(offsets);
+        join(&mut state.sent_letters);
+        self.save_letters(state)
+    }
+
+    /// Forgets what was sent back from `end` on, because these offsets will be assigned again.
+    pub fn truncate_letters(&self, state: &mut CursorState, end: u64) -> Result<()> {
+        state.dead_from = state.dead_from.min(end);
+        state.sent_letters.retain_mut(|sent| {
+            sent.end = sent.end.min(end);
+            !sent.is_empty()
+        });
+        self.save_letters(state)
+    }
+
+    fn save_letters(&self, state: &mut CursorState) -> Result<()> {
+        while state.sent_letters.first().is_some_and(|sent| sent.start <= state.dead_from) {
+            state.dead_from = state.dead_from.max(state.sent_letters.remove(0).end);
+        }
         self.write(&mut [(self.settings_key.clone(), Some(encode_settings(state)))])
     }
 

@@ -13,7 +13,7 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::engine::damage::damaged_position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::TagFilter;
-use spanlog_engine::read::{Batch, MOVED_TOPIC, ReadLimits, read_where};
+use spanlog_engine::read::{Batch, MOVED_TOPIC, ReadLimits, end_batch, read_where};
 use spanlog_engine::record::{Message, MessageView, property, reconsume_times_of};
 
 use crate::cursor::moved::{Place, read_unlocked};
@@ -101,6 +101,11 @@ pub fn read_letters(
     from: &mut u64,
 ) -> Result<Option<Batch>> {
     let queue = (&*dead_letter_topic(name), 0);
+    let mut sent = state.lock().sent_after(*from);
+    while let Some(passed) = sent.take_if(|sent| sent.start <= *from) {
+        *from = passed.end;
+        sent = state.lock().sent_after(*from);
+    }
     let first = QueueOffset::new(*from);
     let is_wanted = |letter: &MessageView<'_>| source_queue(letter, topic).is_some();
     let all = TagFilter::all();
@@ -110,7 +115,10 @@ pub fn read_letters(
         moved.place(first.get())
     };
     let read = || read_where(engine, queue, first, &all, is_wanted, ReadLimits::new());
-    let batch = read_unlocked(engine, queue, (first, &place), &is_wanted, &read)?;
+    let mut batch = read_unlocked(engine, queue, (first, &place), &is_wanted, &read)?;
+    if let Some(sent) = sent {
+        end_batch(&mut batch, QueueOffset::new(sent.start));
+    }
     *from = batch.next().max(first).get();
     if batch.next() <= first {
         return Ok(None);
@@ -226,6 +234,9 @@ impl Letters {
         let deleted = self.offsets.partition_point(|&offset| offset < min);
         let kept: Vec<_> = self.offsets.drain(..deleted).filter(|&at| moved.contains(at)).collect();
         kept.into_iter().rev().for_each(|offset| self.offsets.push_front(offset));
+        if !locked.sent_letters.is_empty() {
+            self.offsets.retain(|&at| locked.sent_after(at).is_none_or(|sent| at < sent.start));
+        }
         self.end = self.end.max(*dead_from);
         let end = end_of_own_letters(engine, cursor.1, &locked);
         drop(locked);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::engine::damage::is_given_up;
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{Error, Result};
 use spanlog_engine::index::consume_queue::check_backfilled;
 use spanlog_engine::read::{Batch, location_of};
 use spanlog_engine::record::Message;
@@ -19,6 +19,8 @@ use crate::cursor::letters::{
     damaged_letter, end_of_own_letters, read_letters, send_back, source_queue,
 };
 use crate::cursor::member::Member;
+use crate::cursor::moved::end_of_unreadable_at;
+use crate::cursor::name::dead_letter_topic;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::{Skipped, Stage};
 use crate::cursor::state::CursorState;
@@ -230,23 +232,34 @@ struct Redrive<'a> {
 impl Redrive<'_> {
     fn run(&mut self, engine: &Engine) -> Result<()> {
         let cursor = (&*self.entry.topic, &*self.entry.name);
+        let state = self.entry.view(engine).state;
+        let mut next = 0;
+        // The error of the first letter that has to wait.
+        let mut passed = Ok(());
         loop {
-            let first = self.entry.state().dead_from;
-            if first >= self.end || self.sent == self.max {
+            let first = next.max(state.lock().dead_from);
+            if self.sent == self.max {
                 return Ok(());
             }
-            let mut next = first;
-            let state = self.entry.view(engine).state;
+            if first >= self.end {
+                return passed;
+            }
+            next = first;
             let batch = match read_letters(engine, cursor, state, &mut next) {
-                Ok(None) => return Ok(()),
+                Ok(None) => return passed,
                 Ok(Some(batch)) => batch,
                 Err(error) => {
-                    let damaged = damaged_letter(engine, cursor.1, state, first, &error);
-                    if !damaged.is_some_and(|position| is_given_up(engine, position)) {
+                    let damaged = damaged_letter(engine, cursor.1, state, next, &error);
+                    if damaged.is_some_and(|position| is_given_up(engine, position)) {
+                        log::warn!("not sending back a damaged dead letter: {error}");
+                        next += 1;
+                        self.entry.add_sent(&mut state.lock(), first..next)?;
+                    } else if let Some(end) = self.end_of_unreadable(engine, next, &error) {
+                        next = end;
+                        passed = passed.and(Err(error));
+                    } else {
                         return Err(error);
                     }
-                    log::warn!("not sending back a damaged dead letter: {error}");
-                    self.entry.set_dead_from(&mut self.entry.state(), first + 1)?;
                     continue;
                 }
             };
@@ -257,13 +270,19 @@ impl Redrive<'_> {
             if self.sent > sent_before {
                 self.appender.secure()?;
             }
-            self.entry.set_dead_from(&mut self.entry.state(), next)?;
+            self.entry.add_sent(&mut state.lock(), first..next)?;
             engine.note_released();
             // Otherwise the letters that were sent may have made room for the next one.
             if next == first {
                 return outcome;
             }
         }
+    }
+
+    fn end_of_unreadable(&self, engine: &Engine, offset: u64, error: &Error) -> Option<u64> {
+        let queue = engine.queues().find(&dead_letter_topic(&self.entry.name), 0)?;
+        let place = self.entry.state().moved_letters.place(offset);
+        end_of_unreadable_at(engine, &queue, (offset, place), error)
     }
 
     /// Sends the letters of a batch. If it stops early, sets `next` to the first one not sent.

@@ -100,9 +100,9 @@ pub(super) fn truncate<'a>(
         let letters = queues.find(&dead_letter_topic(&entry.name), 0);
         let end =
             letters.map_or(0, |queue| queue.bounds().max.get()).max(state.moved_letters.end());
-        if end < state.dead_from {
+        if end < state.dead_from || state.sent_after(end).is_some() {
             is_changed = true;
-            entry.set_dead_from(&mut state, end)?;
+            entry.truncate_letters(&mut state, end)?;
         }
     }
     if is_changed { journal.flush() } else { Ok(()) }

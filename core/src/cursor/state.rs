@@ -1,6 +1,8 @@
 //! The state of a cursor, and the encoding of its settings. `FORMAT.md`, section 8, describes the
 //! bytes.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::cursor::history::History;
@@ -28,6 +30,9 @@ pub struct CursorState {
     pub queues: ProgressMap,
     /// The offset of the dead-letter topic before which its letters were sent back or purged.
     pub dead_from: u64,
+    /// The later offsets that were sent back while an earlier letter could not be read, in order.
+    #[serde(skip)]
+    pub sent_letters: Vec<Range<u64>>,
     /// The dead letters that were moved out of their segments.
     #[serde(skip)]
     pub moved_letters: Moved,
@@ -69,6 +74,7 @@ impl CursorState {
             queues: ProgressMap::default(),
             moved_letters: Moved::default(),
             history: self.history.clone(),
+            sent_letters: self.sent_letters.clone(),
             ..*self
         }
     }
@@ -84,6 +90,12 @@ impl CursorState {
             queues.values_mut().for_each(|progress| progress.seek(0));
         }
         Self { fixed_queues: given.fixed_queues, queues, ..self.without_queues() }
+    }
+
+    /// Returns the first range of `sent_letters` that ends after `offset`.
+    pub fn sent_after(&self, offset: u64) -> Option<Range<u64>> {
+        let at = self.sent_letters.partition_point(|sent| sent.end <= offset);
+        self.sent_letters.get(at).cloned()
     }
 
     /// Describes the saved options.
@@ -104,17 +116,40 @@ impl CursorState {
     }
 }
 
+/// Sorts ranges, and joins those that touch.
+pub fn join(ranges: &mut Vec<Range<u64>>) {
+    ranges.sort_by_key(|offsets| offsets.start);
+    ranges.dedup_by(|later, earlier| {
+        let is_joined = later.start <= earlier.end;
+        if is_joined {
+            earlier.end = earlier.end.max(later.end);
+        }
+        is_joined
+    });
+}
+
 /// Encodes the settings. They need no envelope, because the journal has checksums and a version.
 #[must_use]
 pub fn encode_settings(state: &CursorState) -> Vec<u8> {
-    postcard::to_allocvec(state).expect("postcard supports all saved types")
+    let encoded = if state.sent_letters.is_empty() {
+        postcard::to_allocvec(state)
+    } else {
+        postcard::to_allocvec(&(state, &state.sent_letters))
+    };
+    encoded.expect("postcard supports all saved types")
 }
 
 /// Decodes the settings. Returns a state without queues.
 #[must_use]
 pub fn decode_settings(from: &[u8]) -> Option<CursorState> {
-    match postcard::take_from_bytes::<CursorState>(from) {
-        Ok((state, [])) if state.settings.is_valid() => Some(state),
-        _ => None,
+    let (mut state, rest) = postcard::take_from_bytes::<CursorState>(from).ok()?;
+    if !rest.is_empty() {
+        let (sent, rest) = postcard::take_from_bytes::<Vec<Range<u64>>>(rest).ok()?;
+        let is_ordered = sent.iter().flat_map(|sent| [sent.start, sent.end]).is_sorted();
+        if !rest.is_empty() || !is_ordered || sent.last()?.end > i64::MAX.unsigned_abs() {
+            return None;
+        }
+        state.sent_letters = sent;
     }
+    state.settings.is_valid().then_some(state)
 }

@@ -18,7 +18,7 @@ use crate::cursor::entry::{Entries, Entry};
 use crate::cursor::moved::{Piece, copies, missing_records};
 use crate::cursor::name::{dead_letter_topic, is_dead_letter_topic};
 use crate::cursor::progress::Progress;
-use crate::cursor::state::CursorState;
+use crate::cursor::state::{CursorState, join};
 use crate::cursor::view::sum_of_restored;
 
 /// The cursors that existed at one time. Measuring them keeps nobody from opening another one.
@@ -194,18 +194,6 @@ impl<'a> Unfinished<'a> {
         jobs.visited += awaited.messages as usize;
         Ok(jobs)
     }
-}
-
-/// Sorts ranges, and joins those that touch.
-fn join(ranges: &mut Vec<Range<u64>>) {
-    ranges.sort_by_key(|offsets| offsets.start);
-    ranges.dedup_by(|later, earlier| {
-        let is_joined = later.start <= earlier.end;
-        if is_joined {
-            earlier.end = earlier.end.max(later.end);
-        }
-        is_joined
-    });
 }
 
 /// Returns the copies of the skipped jobs below `min` that may still return.

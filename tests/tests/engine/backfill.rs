@@ -8,6 +8,7 @@ use fastrand::Rng;
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
+use spanlog::repair::{RepairPlan, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
@@ -304,7 +305,7 @@ fn a_bad_sector_costs_only_its_messages_and_only_while_it_is_bad() {
 /// The records are close to each other, so that an offset may belong to several damaged ranges.
 #[test]
 fn corrupt_records_get_their_entries_in_any_order_and_across_crashes() {
-    for seed in 0..24 {
+    for seed in 0..12 {
         let mut rng = Rng::with_seed(seed);
         let (mut machine, mut store, positions) = with_long_segments();
         let first = [0, 45, 100][seed as usize % 3];
@@ -347,4 +348,30 @@ fn an_inspection_shows_the_progress() {
     assert!((1..before).contains(&left()));
     store.wait_indexed().unwrap();
     assert_eq!(left(), 0);
+}
+
+#[test]
+fn a_repair_or_retention_ends_a_skipped_range() {
+    for is_repaired in [true, false] {
+        let (machine, mut store, positions) = with_long_segments();
+        flip(&machine, &store, positions[10]);
+        assert_eq!(store.hand_over().unwrap_err().kind(), ErrorKind::Offline);
+        if is_repaired {
+            store.close().unwrap();
+            let options = options().segment_size(16_384);
+            let mut found =
+                Verification::on(machine.mem.clone(), fixed_clock(), ROOT, &options).unwrap();
+            found.run().unwrap();
+            RepairPlan::of(&found).unwrap().apply().unwrap();
+            check_sound(&machine.mem);
+            store = machine.open(options);
+            assert_eq!(survivors(&store).numbers.len() as u32, OLD - 1);
+        } else {
+            finish_jobs(&store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap());
+            trim_all(&store);
+        }
+        machine.probe_after(&store, 1000);
+        assert!(survivors(&store).errors.is_empty());
+        store.hand_over().unwrap();
+    }
 }

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::MOVED_TOPIC;
 use spanlog::jobs::JobState;
 use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Store};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{TOPIC, append, options};
 
@@ -208,7 +208,14 @@ fn a_list_of_jobs_passes_an_offline_copy() {
     append(&store, 0..100);
     trim_all(&store);
     assert!(store.watermarks().unwrap().start > moved.position);
-    lose_active_disk(&machine, &store);
+    let first = store.bounds(MOVED_TOPIC, 0).unwrap().unwrap().min;
+    let copies = store.read(MOVED_TOPIC, 0, first, ReadLimits::new()).unwrap();
+    let position = copies.iter().map(|copy| copy.position()).max().unwrap();
+    let segment = store.segments().unwrap().into_iter().rfind(|one| one.base <= position).unwrap();
+    roll(&store);
+    store.close().unwrap();
+    machine.set_unmounted(segment.path.parent());
+    let store = machine.open(options());
     store.append(&Message::new("jobs", 0, b"later")).unwrap();
     let jobs = store.jobs("jobs", "workers", JobState::Ready, 10).unwrap();
     assert_eq!(Vec::from_iter(jobs.iter().map(|job| &job.text)), ["later"]);
@@ -228,6 +235,18 @@ fn a_dead_letter_after_an_offline_one_is_sent_back() {
     fail();
     lose_active_disk(&machine, &store);
     fail();
-    drop(store.redrive("jobs", "workers", None));
-    known_fault("offline-range-stops-later-messages", finish_jobs(&cursor).0 == 1);
+    fail();
+    assert_eq!(store.redrive("jobs", "workers", Some(1)).unwrap(), 1);
+    for sent in [2, 0] {
+        assert!(store.redrive("jobs", "workers", None).is_err());
+        assert_eq!(finish_jobs(&cursor), (sent, 0));
+    }
+    fail();
+    store.close().unwrap();
+    machine.end_faults();
+    let store = machine.open(options());
+    assert_eq!(store.job_counts("jobs", "workers").unwrap().dead, 2);
+    assert_eq!(store.jobs("jobs", "workers", JobState::Dead, 10).unwrap().len(), 2);
+    assert_eq!(store.redrive("jobs", "workers", None).unwrap(), 2);
+    assert_eq!(store.job_counts("jobs", "workers").unwrap().dead, 0);
 }

@@ -2673,6 +2673,8 @@ export interface Inspection {
   losses: Loss[];
   /** The progress and the results of scrubbing. */
   scrub: ScrubReport;
+  /** The length of the log that a new root has yet to index, in bytes. Otherwise 0. */
+  backfillBytes: number;
   /** Number of files that are mapped into memory. */
   maps: number;
   /** Why appends are refused, if they are. */

@@ -427,6 +427,8 @@ class Inspection:
         offline: Ranges of the log that are in offline directories, as positions.
         losses: The messages that are lost or offline. May be empty while the root is offline.
         scrub: The progress and the results of scrubbing.
+        backfill_bytes: The length of the log that a new root has yet to index, in bytes. Otherwise
+            0.
         maps: Number of files that are mapped into memory.
         refused: Why appends are refused, if they are.
         unfreed: The likely cause if deleting segments frees no space.
@@ -451,6 +453,7 @@ class Inspection:
     offline: list[range]
     losses: list[Loss]
     scrub: ScrubReport
+    backfill_bytes: int
     maps: int
     refused: str | None
     unfreed: str | None

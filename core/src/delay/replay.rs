@@ -12,6 +12,7 @@ use spanlog_engine::engine::damage::{damaged_position, is_given_up};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{PARKED, discard, is_unreadable, private_dir};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, QueueRef, end_of_unused};
+use spanlog_engine::log::skipped_sectors;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 use spanlog_engine::record::MessageView;
@@ -154,9 +155,8 @@ impl ParkedSet {
             for error in skipped {
                 let is_temporary = match error.kind() {
                     ErrorKind::Corrupt => engine.log().raw().expects_repair(),
-                    ErrorKind::Offline => {
-                        error.offset().is_none_or(|at| !is_given_up(engine, Position::new(at)))
-                    }
+                    ErrorKind::Offline => skipped_sectors(engine.log(), &error)
+                        .is_none_or(|at| !is_given_up(engine, at)),
                     _ => false,
                 };
                 if is_temporary {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::append::Receipt;
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::index::consume_queue::last_deleted_position;
 use spanlog_engine::record::{MessageView, property};
 
@@ -76,15 +76,22 @@ pub fn read_ids(
             offline.push(part);
             continue;
         }
-        let Err(error) = engine.log().walk(part.clone(), &mut visit_record) else { continue };
+        let walked = engine.log().walk(part.clone(), &mut visit_record);
+        if let Ok(skipped) = &walked
+            && skipped.iter().all(|error| error.kind() != ErrorKind::Offline)
+        {
+            continue;
+        }
         if directories.is_readable(segment.directory()) {
             // This may be the first sign of the failure.
             directories.probe();
         }
         if directories.is_readable(segment.directory()) {
-            return Err(error);
+            // The disk works, so only the ids in its bad sectors are missing.
+            walked?;
+            continue;
         }
-        log::debug!("cannot read the ids of a segment: {error}");
+        log::debug!("cannot read the ids of the segment at {}", segment.base());
         offline.push(part);
     }
     Ok(offline)

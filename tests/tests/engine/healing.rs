@@ -147,9 +147,9 @@ fn healing_one_record_reads_less_than_a_segment() {
     assert_eq!(machine.disk.count(Operation::Map), maps);
 }
 
-/// That includes failed reads, the examinations, the backup and the check of the new file.
+/// That includes failed reads, the examinations and the backup.
 #[test]
-fn healing_a_bad_sector_reads_at_most_two_segments() {
+fn healing_a_bad_sector_reads_at_most_two_segments_and_its_result() {
     for (segment_bytes, body_bytes) in [(2 << 20, 9000), (8 << 20, 100_000)] {
         let machine = Machine::default();
         let store = machine.open(options().segment_size(segment_bytes));
@@ -169,7 +169,7 @@ fn healing_a_bad_sector_reads_at_most_two_segments() {
             assert_eq!(store.restore("/backup").unwrap().messages, 1);
             let bytes = machine.disk.read_bytes() - before;
             println!("{bytes} bytes for a segment of {segment_bytes}");
-            assert!(bytes <= 2 * segment_bytes);
+            assert!((segment_bytes..=2 * segment_bytes).contains(&(bytes - segment_bytes)));
             read().unwrap();
         }
     }

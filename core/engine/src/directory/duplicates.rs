@@ -38,7 +38,7 @@ fn choose_by_records(mut first: Records<'_>, mut second: Records<'_>) -> Result<
     let len = first.found.len;
     let mut choice = Choice::First;
     // Logs that have diverged never agree again, so a common record proves all earlier ones.
-    let mut is_proven = true;
+    let mut proven_end = 0;
     let mut at = 0;
     while at < len {
         let (item, owner) = match (first.item(at)?, second.item(at)?) {
@@ -48,22 +48,23 @@ fn choose_by_records(mut first: Records<'_>, mut second: Records<'_>) -> Result<
             (None, Some(only)) => (only, Some(Choice::Second)),
             // The files of a record queue have another format.
             (None, None) if at == 0 => return Ok(None),
-            (None, None) => {
-                let other = if choice == Choice::First { &second } else { &first };
-                return Ok(if other.has_item_after(at)? { None } else { Some(choice) });
-            }
+            (None, None) => break,
         };
-        if !is_proven && owner.is_some_and(|owner| owner != choice) {
+        if proven_end < at && owner.is_some_and(|owner| owner != choice) {
             return Ok(None);
         }
-        is_proven = owner.is_none();
         choice = owner.unwrap_or(choice);
         at = match item {
             Item::Record(bytes) => at + bytes.len() as u64,
             Item::Padding => len,
         };
+        if owner.is_none() {
+            proven_end = at;
+        }
     }
-    Ok(Some(choice))
+    let other = if choice == Choice::First { &second } else { &first };
+    let has_diverged = proven_end < len && other.has_item_after(proven_end)?;
+    Ok(if has_diverged { None } else { Some(choice) })
 }
 
 #[derive(PartialEq, Eq)]

@@ -153,24 +153,22 @@ impl SegmentCopy {
         at: u64,
         bytes: Vec<u8>,
     ) -> CopyResult<u64> {
-        write_and_compare(directories, &self.target, at, bytes, 0).map_err(CopyError::Target)
+        write_and_compare(directories, &self.target, at, bytes).map_err(CopyError::Target)
     }
 }
 
-/// Writes `bytes` at offset `at` of a new file, flushes them and compares those from the offset
-/// `compared_from` on with what the device returns. Gives up if it hangs. Returns the number of
-/// bytes that had to be written.
+/// Writes `bytes` at offset `at` of a new file, flushes them and compares them with what the device
+/// returns. Gives up if it hangs. Returns the number of bytes that had to be written.
 pub(crate) fn write_and_compare(
     directories: &Directories,
     target: &Segment,
     at: u64,
     bytes: Vec<u8>,
-    compared_from: u64,
 ) -> Result<u64> {
     let file = target.file()?;
     let written = directories.drives().call(target.directory(), move || {
         let written = write_used(file.as_ref(), at, &bytes)?;
-        compare_with_device(file.as_ref(), at, &bytes, compared_from)?;
+        compare_with_device(file.as_ref(), at, &bytes)?;
         Ok(written)
     });
     let dir = target.path().parent().expect("a segment file is in a directory");
@@ -222,16 +220,13 @@ fn write_used(file: &dyn File, at: u64, bytes: &[u8]) -> Result<u64> {
     Ok(last as u64 + 1)
 }
 
-/// Flushes `file`, and fails with `Corrupt` unless its device has `bytes` at offset `at`. Only
-/// those from the offset `from` on are read.
-fn compare_with_device(file: &dyn File, at: u64, bytes: &[u8], from: u64) -> Result<()> {
+/// Flushes `file`, and fails with `Corrupt` unless its device has `bytes` at offset `at`.
+fn compare_with_device(file: &dyn File, at: u64, bytes: &[u8]) -> Result<()> {
     let range = at..at + bytes.len() as u64;
     file.sync()?;
     file.drop_cache(range.clone());
-    let from = from.clamp(range.start, range.end);
-    let bytes = &bytes[(from - at) as usize..];
     let mut stored = vec![0; bytes.len()];
-    file.read_at(from, &mut stored)?;
+    file.read_at(at, &mut stored)?;
     // The pages of an old segment would displace those that readers need.
     file.drop_cache(range);
     if stored != bytes {

@@ -111,11 +111,11 @@ fn copy_with_padding(
     while copy.copied < end {
         let next = end.min(copy.copied + CHUNK_BYTES);
         let bytes = copy.read_source(directories, next)?;
-        write_and_compare(directories, &copy.target, copy.copied - base, bytes, 0)?;
+        write_and_compare(directories, &copy.target, copy.copied - base, bytes)?;
         copy.copied = next;
     }
     let Some(bytes) = padding_at(&copy.target, end) else { return Ok(()) };
-    write_and_compare(directories, &copy.target, end - base, bytes, 0).map(drop)
+    write_and_compare(directories, &copy.target, end - base, bytes).map(drop)
 }
 
 fn padding_at(segment: &Segment, end: Position) -> Option<Vec<u8>> {

@@ -132,6 +132,15 @@ impl Log {
     }
 }
 
+/// Returns the first position of a range that [`Log::walk`] has skipped with `error`, if bad
+/// sectors are the reason.
+#[must_use]
+pub fn skipped_sectors(log: &Log, error: &Error) -> Option<Position> {
+    let start = Position::new(error.range()?.start);
+    let directory = log.snapshot().file_at(start)?.0.directory();
+    (error.kind() == ErrorKind::Offline && log.directories.is_readable(directory)).then_some(start)
+}
+
 /// Visits the readable records in the first chunk of `range`, and returns the end of that chunk.
 ///
 /// # Errors

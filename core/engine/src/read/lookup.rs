@@ -15,7 +15,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
 use crate::index::consume_queue::is_hidden;
 use crate::index::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
-use crate::log::{confirm_damage, corrupt_at, is_damage_at};
+use crate::log::{confirm_damage, corrupt_at, is_damage_at, skipped_sectors};
 use crate::options::OnDamage;
 use crate::read::{Batch, ReadStatus};
 use crate::record::{MessageView, parse_offset_id};
@@ -267,7 +267,9 @@ impl<'a> Finder<'a> {
             }
         })?;
         for error in errors {
-            if !may_be_offline || error.kind() != ErrorKind::Offline {
+            if skipped_sectors(&self.engine.log, &error).is_some() {
+                self.pass_damage(error)?;
+            } else if !may_be_offline || error.kind() != ErrorKind::Offline {
                 self.tolerate(error)?;
             }
         }
@@ -361,7 +363,7 @@ impl<'a> Finder<'a> {
         Ok(true)
     }
 
-    /// Handles the `error` of a damaged record that has the key. Its id may be stored again.
+    /// Handles the `error` of a damaged record that may have the key. Its id may be stored again.
     fn pass_damage(&self, error: Error) -> Result<()> {
         let is_passed = match self.goal {
             Goal::Ids => !self.engine.log.raw().expects_repair(),

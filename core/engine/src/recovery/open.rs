@@ -242,11 +242,15 @@ fn finish_moves(survey: &Survey) -> bool {
     }
     // After an error, the mover completes them.
     let Ok(list) = survey.disk.read(&private_dir(&survey.root).join(DAMAGE)) else { return false };
-    let (damaged, _) = decode_damage(&list.unwrap_or_default()).unwrap_or_default();
+    let list = list.map(|bytes| decode_damage(&bytes));
     let drives = survey.directories.drives();
     let mut has_renamed = false;
     for segment in moved {
-        let is_damaged = damaged.iter().any(|range| segment.covers(range.positions.start));
+        let is_damaged = match &list {
+            None => false,
+            Some(Ok((ranges, _))) => ranges.iter().any(|one| segment.covers(one.positions.start)),
+            Some(Err(_)) => true,
+        };
         let old_files = if is_damaged { OldFiles::SetAside } else { OldFiles::Delete };
         match drives.finish_move(segment.directory(), segment.base(), None, old_files) {
             Ok(_) => has_renamed = true,

@@ -30,29 +30,12 @@ pub(super) struct Draft<'a> {
     /// The bytes from `written` on.
     buffer: Vec<u8>,
     written: Position,
-    /// The offset from which the bytes are read back from the device.
-    compared_from: u64,
 }
 
 impl<'a> Draft<'a> {
     pub(super) fn new(engine: &'a Engine, segment: Arc<Segment>) -> Self {
         let base = segment.base();
-        Self {
-            engine,
-            segment,
-            end: base,
-            last: None,
-            buffer: Vec::new(),
-            written: base,
-            compared_from: 0,
-        }
-    }
-
-    /// Leaves the check of the first bytes to the scrub. They make up for those that are read to
-    /// locate damage, so that a copy and its check read less than two segments (decision 125).
-    pub(super) fn limit_reads(&mut self) {
-        let len = self.segment.len_bytes();
-        self.compared_from = (len / 16).max(2 * CHUNK_BYTES).min(len - len / 8);
+        Self { engine, segment, end: base, last: None, buffer: Vec::new(), written: base }
     }
 
     /// Adds a record or the padding, after fillers for what is missing before it.
@@ -149,7 +132,7 @@ impl<'a> Draft<'a> {
             let grown = Arc::clone(&self.segment);
             directories.drives().call(grown.directory(), move || grown.grow(base, end))?;
         }
-        write_and_compare(directories, &self.segment, at, bytes, self.compared_from).map(drop)
+        write_and_compare(directories, &self.segment, at, bytes).map(drop)
     }
 }
 

@@ -249,9 +249,6 @@ impl<'a> SegmentHealer<'a> {
             return Ok(false);
         }
         let mut draft = self.begin_draft(place)?;
-        if current.is_some() {
-            draft.limit_reads();
-        }
         let mut merge = begin();
         while let Some(piece) = merge.next_before(part.end)? {
             match (piece, current) {

@@ -110,7 +110,7 @@ fn prepare_owner(
 
 fn copy(mut copy: StoreCopy<'_>, interrupt: &Interrupt, output: &Output) -> Outcome<BackupReport> {
     let bar = progress::bar(output.shows_progress(), Unit::Bytes, Some(0), "copying");
-    while let Some(progress) = copy.step()? {
+    while let Some(progress) = copy.step().inspect_err(|_| copy.note_damage())? {
         bar.set_length(progress.total);
         bar.set_position(progress.done);
         if interrupt.is_set() {

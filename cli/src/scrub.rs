@@ -24,7 +24,7 @@ Examples:
 The store reads all records from its disks, in parallel and past the page cache. It remembers the
 damaged ones until they are healed, and repairs corrupt index entries. A program that has opened the
 store with `shared` continues to append and read, and finishes the pass if the command is stopped.
-`spanlog verify` checks the other files too, and changes nothing.
+`spanlog verify` checks the other files too, and repairs nothing.
 
 Exit code: 0 if there is no damage, 1 if there is, 7 if there is none but a part of the log could
 not be checked; see `spanlog --help` for others.

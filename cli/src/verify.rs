@@ -22,8 +22,8 @@ Examples:
 
 The command reads all records with their checksums and checks that the segments of all directories
 form a complete log. It compares the consume queues and the key index with the log, and checks the
-watermarks, the offset table, the checkpoint and the cursors. It changes nothing, and another
-process may have the store open.
+watermarks, the offset table, the checkpoint and the cursors. It changes nothing, except that it
+lists damaged records for `spanlog disks restore`. Another process may have the store open.
 
 An incomplete record at the end of the log, as left by a crash, is reported as a note, not as
 damage: the next open truncates it. To repair damage, use `spanlog repair`.
@@ -53,6 +53,7 @@ pub fn run(args: &VerifyArgs, output: &mut Output) -> Outcome<()> {
         begun => begun?,
     };
     run_steps(&mut verification, output)?;
+    verification.note_damage();
     print(verification.report(), output)?;
     if !output.is_json() {
         print_summary(verification.report(), began, output)?;

@@ -186,6 +186,8 @@ pub struct Conditions {
     pub is_evicted: bool,
     /// A file, and the offset of a sector in it that cannot be read, not even through a mapping.
     pub bad_sector: Option<(PathBuf, u64)>,
+    /// That sector stays with its file when the file is renamed.
+    pub bad_sector_moves: bool,
     /// Like `bad_sector`, but the cache still has its bytes.
     pub cached_bad_sector: Option<(PathBuf, u64)>,
     /// A mount point that shows an empty directory of another disk. Open files still work.
@@ -693,7 +695,15 @@ impl Disk for FaultDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
         self.enter_path(Operation::Rename, from)?;
-        self.inner().rename(from, to)
+        self.inner().rename(from, to)?;
+        let conditions = &mut self.plan().conditions;
+        if conditions.bad_sector_moves
+            && let Some((path, _)) = &mut conditions.bad_sector
+            && path == from
+        {
+            to.clone_into(path);
+        }
+        Ok(())
     }
 
     fn rename_over(&self, from: &Path, to: &Path) -> Result<()> {

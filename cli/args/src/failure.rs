@@ -153,6 +153,11 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// Returns the file that the failure is about.
+    pub fn path(&self) -> Option<&Path> {
+        self.path.as_deref()
+    }
+
     fn new(cause: Cause, message: impl Into<String>) -> Self {
         let message = message.into();
         Self {

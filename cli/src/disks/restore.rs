@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::HumanBytes;
+use spanlog::config::OnDamage;
 use spanlog::report::{Damaged, Restoration};
 use spanlog::{Error, ErrorKind, Store};
-use spanlog_args::failure::{Failure, Outcome};
+use spanlog_args::failure::{Cause, Failure, Outcome};
 use spanlog_args::store::Target;
 
 use crate::long_call;
@@ -20,6 +21,7 @@ Examples:
 
 This heals what `spanlog disks` reports as damaged, offline or lost. No disk has to be removed
 first; `spanlog disks replace` does both. A full store deletes its oldest segments for newer ones.
+If a damaged segment keeps the store from opening, it is opened with `--on-damage skip`.
 
 The backup is a store made by `spanlog copy`, a follower, or a directory with copies of the segment
 files, such as the old disk itself. It is only read. The messages return to their queue offsets and
@@ -60,7 +62,22 @@ pub fn run(args: &RestoreArgs, target: Target, output: &mut Output) -> Outcome<(
 pub fn open(mut target: Target, output: &Output) -> Outcome<Store> {
     target.options.allow_offline = true;
     target.options.shared = true;
-    target.open_existing(output)
+    match target.clone().open_existing(output) {
+        Err(failure) if target.options.on_damage == OnDamage::Refuse && is_damage(&failure) => {
+            log::warn!("a segment is damaged, so the store is opened with --on-damage skip");
+            target.options.on_damage = OnDamage::Skip;
+            // A program that joined would skip messages without having asked for that.
+            target.open_for_change(output)
+        }
+        outcome => outcome,
+    }
+}
+
+/// Returns true if a file that is named by a position is corrupt or unreadable.
+fn is_damage(failure: &Failure) -> bool {
+    let name = failure.path().and_then(|path| path.file_stem()?.to_str());
+    matches!(failure.cause, Cause::Store(ErrorKind::Corrupt | ErrorKind::Io))
+        && name.is_some_and(|name| name.parse::<u64>().is_ok())
 }
 
 /// Restores, and shows the progress.

@@ -67,7 +67,9 @@ fn damage_is_reported_planned_and_repaired() {
     assert_eq!(saved, before[at as usize..at as usize + saved.len()]);
     cli.run("verify").text();
     assert!(cli.run("repair --apply").text().contains("nothing to repair"));
-    let left = cli.run("read --summary --skip-damaged --json").object();
+    let read = cli.run("read --summary --skip-damaged --json");
+    assert!(read.stderr.contains("skipping the lost messages 0..1"), "{}", read.stderr);
+    let left = read.object_with_warnings();
     assert_eq!((&left["messages"], &left["damaged"]), (&json!(1999), &json!(0)));
 }
 

@@ -63,6 +63,8 @@ pub struct StoreCopy<'a> {
     pub(super) report: BackupReport,
     /// Why the first records that had to be left out could not be read.
     omission: Option<Error>,
+    /// The damage that it has met in the source.
+    pub(super) damaged: Vec<DamagedRange>,
     extensions: u32,
     is_done: bool,
 }
@@ -122,6 +124,7 @@ impl<'a> StoreCopy<'a> {
             start,
             position: start,
             omission: None,
+            damaged: Vec::new(),
             extensions: 0,
             is_done: false,
         })
@@ -173,6 +176,7 @@ impl<'a> StoreCopy<'a> {
                     };
                     self.omit(kind, positions)?;
                 }
+                self.damaged.extend(damaged);
                 self.write(target, &runs)?;
             }
             Part::Expired => {
@@ -286,7 +290,12 @@ impl<'a> StoreCopy<'a> {
         if let Some(update) = self.update {
             update.mirror.save_losses()?;
             engine.lineage().save(self.ancestry.clone())?;
-            update.mirror.heal()?;
+            let healed = update.mirror.heal();
+            // Any new record may have ended a parked message, and an error may follow some.
+            if !matches!(healed, Ok(0)) {
+                target.parking.forget()?;
+            }
+            healed?;
         }
         self.is_done = true;
         self.omission.take().map_or(Ok(()), Err)

@@ -9,7 +9,9 @@ use spanlog_engine::base::crc::crc;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::registry_path;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::files::envelope::{self, Kind};
 use spanlog_engine::files::segment::is_filler;
+use spanlog_engine::files::{LAST_BACKUP, private_dir};
 use spanlog_engine::log::{Ancestry, Descent, LogState};
 
 use crate::backup::parts::{Part, read_part};
@@ -22,7 +24,13 @@ pub fn ancestry_of(source: &LocalStore, end: Position) -> Result<Ancestry> {
         engine.lineage().load(engine.log().appended())?;
     }
     if let Some(copied) = unchanged_copy(source) {
-        return Ok(Ancestry { descent: Descent::Restored, end, omitted: Vec::new(), ..copied });
+        return Ok(Ancestry {
+            descent: Descent::Restored,
+            end,
+            omitted: Vec::new(),
+            is_remembered: false,
+            ..copied
+        });
     }
     let mut id = engine.directories().registry().store;
     if engine.disk().stat(&registry_path(engine.root()))?.is_none() {
@@ -31,12 +39,27 @@ pub fn ancestry_of(source: &LocalStore, end: Position) -> Result<Ancestry> {
     }
     let group = source.journal.origin();
     let time_ms = Some(engine.clock().now_ms());
-    Ok(Ancestry { descent: Descent::Backup, source: id, group, end, time_ms, omitted: Vec::new() })
+    Ok(Ancestry {
+        descent: Descent::Backup,
+        source: id,
+        group,
+        end,
+        time_ms,
+        omitted: Vec::new(),
+        is_remembered: false,
+    })
 }
 
 /// Returns the ancestry of a store that can be updated.
 pub fn unchanged_copy(store: &LocalStore) -> Option<Ancestry> {
     store.engine.lineage().get().filter(|known| known.descent != Descent::Independent)
+}
+
+/// Returns the time of the latest backup that a store remembers.
+pub fn last_backup_ms(store: &LocalStore) -> Result<Option<i64>> {
+    let path = private_dir(store.engine.root()).join(LAST_BACKUP);
+    let Some(bytes) = store.engine.disk().read(&path)? else { return Ok(None) };
+    envelope::decode(Kind::LastBackup, &bytes).map(Some)
 }
 
 /// Returns true if a copy would replace nothing in the store.
@@ -71,7 +94,10 @@ pub fn check_continues(source: &LocalStore, next: &Ancestry, target: &LocalStore
     } else if let Some(is_same) = has_last_record(source, target)? {
         is_same
     } else if next.source == known.source {
-        true
+        // A snapshot of the source has its id too, but does not remember the later backups.
+        let has_forgotten = || last_backup_ms(source).is_ok_and(|last_ms| last_ms < known.time_ms);
+        let is_original = next.descent == Descent::Backup;
+        !(known.is_remembered && is_original && end <= log.start() && has_forgotten())
     } else if let Some(parent) = source.engine.lineage().get() {
         parent.source == known.source && end <= parent.end
     } else {

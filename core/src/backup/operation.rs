@@ -7,14 +7,16 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::registry_path;
 use spanlog_engine::disk::{Disk, OsDisk};
 use spanlog_engine::engine::background::Next;
+use spanlog_engine::engine::damage::note_damage;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::envelope::{self, Kind};
 use spanlog_engine::files::{CHECKPOINT, LAST_BACKUP, private_dir};
-use spanlog_engine::log::Descent;
+use spanlog_engine::log::{Ancestry, Descent};
 use spanlog_engine::options::DirectoryOptions;
+use spanlog_engine::recovery::Survey;
 
 use crate::backup::copy::StoreCopy;
-use crate::backup::history::is_empty;
+use crate::backup::history::{is_empty, last_backup_ms};
 use crate::backup::options::prepare_options;
 use crate::handle::Store;
 use crate::host::BackupReport;
@@ -32,7 +34,7 @@ impl LocalStore {
             return Err(Error::new(ErrorKind::Invalid, text).at(path));
         }
         let mut copy = StoreCopy::of(self, &target)?;
-        while copy.step()?.is_some() {
+        while copy.step().inspect_err(|_| copy.note_damage())?.is_some() {
             if is_interrupted() {
                 let text = "the backup was interrupted: call again to continue";
                 return Err(Error::new(ErrorKind::Unresponsive, text).at(path));
@@ -46,21 +48,26 @@ impl LocalStore {
         if self.engine.directories().drives().root_failure().is_some() {
             return None;
         }
-        let path = private_dir(self.engine.root()).join(LAST_BACKUP);
-        let bytes = self.engine.disk().read(&path).ok()??;
-        let time_ms = envelope::decode(Kind::LastBackup, &bytes).ok()?;
+        let time_ms = last_backup_ms(self).ok()??;
         Some(self.engine.clock().now_ms().saturating_sub(time_ms).max(0).unsigned_abs())
     }
 
-    /// The only change that a backup makes to its source, also to one that was opened read-only.
-    fn save_backup_time(&self, time_ms: i64) -> Result<()> {
+    /// Has the source of a backup remember it, also one that was opened read-only. Returns false if
+    /// the store must not be changed.
+    fn save_backup_time(&self, time_ms: i64) -> Result<bool> {
         let root = self.engine.root();
         // A store of RocketMQ gets no file of spanlog.
         if self.disk.is_read_only(root) || self.disk.stat(&registry_path(root))?.is_none() {
-            return Ok(());
+            return Ok(false);
+        }
+        // Another backup may have begun later, and ended earlier.
+        if let Ok(Some(saved_ms)) = last_backup_ms(self)
+            && (time_ms..=self.engine.clock().now_ms()).contains(&saved_ms)
+        {
+            return Ok(true);
         }
         let bytes = envelope::encode(Kind::LastBackup, &time_ms);
-        self.disk.replace(&private_dir(root).join(LAST_BACKUP), &bytes)
+        self.disk.replace(&private_dir(root).join(LAST_BACKUP), &bytes).map(|()| true)
     }
 }
 
@@ -77,10 +84,20 @@ impl StoreCopy<'_> {
         open_target(source.local()?, &disk, path, directories, segment_size)
     }
 
+    /// Has a read-only source remember the damage that the copy has met, as any other one does.
+    #[doc(hidden)]
+    pub fn note_damage(&self) {
+        let LocalStore { disk, engine, options, .. } = self.source;
+        if options.read_only {
+            note_damage(disk.as_ref(), engine.root(), &self.damaged, options.segment_size);
+        }
+    }
+
     /// Applies the retention of such a target, closes it, and has the source remember the backup.
     /// Requires: the copy is complete.
     #[doc(hidden)]
     pub fn close(self) -> Result<BackupReport> {
+        self.note_damage();
         // In a restored store, cleaning might move jobs, which is left to its program.
         if self.target.local()?.engine.lineage().is_backup() {
             while self.target.run(Task::Clean)? == Next::Again {}
@@ -91,15 +108,23 @@ impl StoreCopy<'_> {
         if !is_complete {
             log::warn!("the copy is incomplete: it lacks {lacking} messages");
         }
-        self.target.close()?;
+        let lineage = self.target.local()?.engine.lineage();
         if is_complete
             && self.update.is_some()
             && self.ancestry.descent == Descent::Backup
             && let Some(time_ms) = self.ancestry.time_ms
-            && let Err(error) = self.source.save_backup_time(time_ms)
         {
-            log::warn!("the store cannot remember the time of this backup: {error}");
+            match self.source.save_backup_time(time_ms) {
+                Ok(true) if lineage.is_backup() => {
+                    lineage.save(Ancestry { is_remembered: true, ..self.ancestry })?
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    log::warn!("the store cannot remember the time of this backup: {error}")
+                }
+            }
         }
+        self.target.close()?;
         Ok(self.report)
     }
 }
@@ -109,6 +134,20 @@ fn lost_after(store: &LocalStore, start: Position) -> Result<u64> {
     let mut losses = store.losses()?;
     losses.retain(|loss| !loss.is_offline && start < loss.positions.end);
     Ok(losses.iter().map(|loss| loss.messages).sum())
+}
+
+/// Fails if the first segments of a target are gone. An opening would take that for the retention
+/// of a broker, and leave no trace of them.
+fn check_has_start(survey: &Survey) -> Result<()> {
+    let Some(saved) = &survey.watermarks else { return Ok(()) };
+    let start = survey.start(survey.flushed());
+    if start <= saved.start {
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::Offline, "the first segments of the target are missing")
+        .with_advice("after `spanlog repair` of a backup, an update adds what the source still has")
+        .at(&survey.root)
+        .with_range(saved.start.get()..start.get()))
 }
 
 fn open_target(
@@ -134,6 +173,10 @@ fn open_target(
             .index_entries(of_source.index_entries);
     }
     let clock = source.engine.clock();
+    // The opening reports any error of this survey.
+    if let Ok(survey) = Survey::read_only(disk, clock, path, &options.for_engine()) {
+        check_has_start(&survey)?;
+    }
     let open = || Store::open_on(Arc::clone(disk), Arc::clone(clock), path, options.clone());
     let target = open()?;
     if target.options().delay_levels == of_source.delay_levels {

@@ -92,6 +92,14 @@ impl Parking {
         Ok(())
     }
 
+    /// Has the next use find the parked messages in the whole log. Requires: the store does not
+    /// deliver.
+    pub fn forget(&self) -> Result<()> {
+        let mut state = self.lock();
+        state.stop_delivering();
+        remove_snapshot(&self.engine)
+    }
+
     /// Returns the offsets below which retention has deleted the records of the parking topics.
     pub fn starts(&self) -> NextOffsets {
         let mut starts = NextOffsets::new();

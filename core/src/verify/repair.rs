@@ -14,11 +14,11 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::{
     check_ownership, claim_links, is_given, lock_directories, set_aside, split_lists,
 };
-use spanlog_engine::disk::{Access, Clock, Disk, File, Lock};
+use spanlog_engine::disk::{Clock, Lock};
+use spanlog_engine::engine::losses::record_fillers;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::files::segment::{create_segment_file, used_bytes};
 use spanlog_engine::files::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
-use spanlog_engine::log::{can_fill, fill, save_bytes, save_file};
+use spanlog_engine::log::{can_fill, fill, resize, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::recovery::Survey;
 
@@ -322,6 +322,15 @@ impl RepairPlan {
         if self.actions.iter().any(|action| matches!(action, RepairAction::RepairJournal { .. })) {
             store.local()?.journal.give_up_lost_changes()?;
         }
+        let mut padded = Vec::new();
+        for action in &self.actions {
+            if let RepairAction::Pad { range, .. } = action {
+                padded.push(range.clone());
+            }
+        }
+        if !padded.is_empty() {
+            record_fillers(&store.local()?.engine, &padded, Vec::new())?;
+        }
         saved.extend(store.recovery().salvaged_path.clone());
         store.close()?;
         Ok(saved)
@@ -383,9 +392,8 @@ impl RepairPlan {
             RepairAction::RebuildQueues => self.survey.invalidate_offset_table()?,
             RepairAction::RebuildKeys => self.remove_catalogue()?,
             RepairAction::RepairJournal { path } => saved.extend(self.repair_journal(path)?),
-            RepairAction::Abandon { .. }
-            | RepairAction::RewriteRegistry
-            | RepairAction::RewriteWatermarks => {}
+            RepairAction::Abandon { range } => self.survey.abandon_start_of_backup(range)?,
+            RepairAction::RewriteRegistry | RepairAction::RewriteWatermarks => {}
         }
         Ok(())
     }
@@ -445,55 +453,4 @@ fn fault_action(finding: &Finding, survey: &Survey) -> Option<RepairAction> {
         (Some(len_bytes), _) => Some(RepairAction::Resize { path, len_bytes }),
         (None, _) => Some(RepairAction::SetAside { path }),
     }
-}
-
-/// Bytes that are copied at a time.
-const CHUNK_BYTES: u64 = 1 << 20;
-
-/// Replaces a file with a copy of length `len`, and returns the path at which the old one is saved.
-///
-/// The old file keeps its name until the last step. So an interrupted repair can be repeated, and
-/// a file that was set aside, which cleaning deletes, is never an only copy.
-fn resize(disk: &dyn Disk, path: &Path, len: u64) -> Result<PathBuf> {
-    let dir = path.parent().expect("a segment file is in a directory");
-    // It is no name of a segment, but one that a file keeps when it is set aside.
-    let temporary = path.with_extension("0");
-    if disk.stat(&temporary)?.is_some() {
-        disk.remove(&temporary)?;
-    }
-    let old = disk.open(path, Access::Read)?;
-    // Neither file has a name before both have their space, so a full disk keeps neither.
-    let used = used_bytes(old.as_ref())?.min(len);
-    let new = create_segment_file(disk, dir, len, used, len)?;
-    copy(old.as_ref(), new.as_ref(), used)?;
-    new.sync()?;
-    let saved = disk.create(dir, old.len_bytes())?;
-    copy(old.as_ref(), saved.as_ref(), old.len_bytes())?;
-    saved.sync()?;
-    saved.link(&temporary)?;
-    let aside = set_aside(disk, &temporary)?;
-    new.link(&temporary)?;
-    disk.rename_over(&temporary, path)?;
-    disk.sync_dir(dir)?;
-    Ok(aside)
-}
-
-/// Copies the first `len` bytes into a file of zeros. Holes stay holes.
-fn copy(from: &dyn File, to: &dyn File, len: u64) -> Result<()> {
-    let mut chunk = vec![0; usize::try_from(CHUNK_BYTES.min(len)).expect("at most 1 MiB")];
-    let mut at = 0;
-    while at < len
-        && let Some(data) = from.next_data(at)?
-        && data < len
-    {
-        at = data;
-        let count = usize::try_from(CHUNK_BYTES.min(len - at)).expect("at most 1 MiB");
-        from.read_at(at, &mut chunk[..count])?;
-        // Not every file system reports its holes.
-        if chunk[..count].iter().any(|&byte| byte != 0) {
-            to.write_at(at, &chunk[..count])?;
-        }
-        at += count as u64;
-    }
-    Ok(())
 }

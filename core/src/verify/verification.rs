@@ -9,10 +9,11 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::watermark::Published;
 use spanlog_engine::directory::Fault;
 use spanlog_engine::disk::{Clock, Disk, OsDisk, is_denied, is_out_of_resources};
+use spanlog_engine::engine::damage::note_damage;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::segment::Segment;
 use spanlog_engine::files::{StoreFile, with_remedy};
-use spanlog_engine::log::{DamageList, Scan, StopReason, written_after};
+use spanlog_engine::log::{DamageCause, DamageList, DamagedRange, Scan, StopReason, written_after};
 use spanlog_engine::options::Table;
 use spanlog_engine::recovery::Survey;
 
@@ -83,6 +84,8 @@ pub struct Verification {
     earlier_gaps: Option<Vec<Range<Position>>>,
     /// The list of the open store, which gets the damaged records.
     damage: Option<Arc<DamageList>>,
+    /// Those records, in any store.
+    suspects: Vec<DamagedRange>,
 }
 
 impl Verification {
@@ -189,6 +192,7 @@ impl Verification {
             end: None,
             earlier_gaps: first_gaps,
             damage: None,
+            suspects: Vec::new(),
             survey: Arc::new(survey),
             options: options.clone(),
             clock,
@@ -263,6 +267,13 @@ impl Verification {
     #[must_use]
     pub fn is_sound(&self) -> bool {
         self.report.result.is_sound
+    }
+
+    /// Adds the damaged records to the store's list, so that reports and restores know them.
+    #[doc(hidden)]
+    pub fn note_damage(&self) {
+        let Survey { disk, root, directories, .. } = &*self.survey;
+        note_damage(disk.as_ref(), root, &self.suspects, directories.segment_len());
     }
 
     /// Returns the store on which a repair is based, and the store time of its last record in
@@ -387,7 +398,7 @@ impl Verification {
         }
         let end = self.scan.position();
         self.report.add_unreadable(at..end);
-        self.suspect(&(at..end));
+        self.suspect(&(at..end), DamageCause::Corrupt);
         let base = self.base_of(at);
         let finding = Finding::new(FindingKind::Record, damage.path, damage.reason);
         let finding = finding.with_bytes(at.since(base)..end.since(base));
@@ -398,10 +409,15 @@ impl Verification {
         if next.is_some() || has_more { Ok(()) } else { self.finish_log(end) }
     }
 
-    fn suspect(&self, positions: &Range<Position>) {
-        let Some(damage) = &self.damage else { return };
+    fn suspect(&mut self, positions: &Range<Position>, cause: DamageCause) {
         for (segment, bytes) in self.survey.snapshot.files_in(positions) {
-            damage.suspect(segment.base() + bytes.start..segment.base() + bytes.end);
+            let positions = segment.base() + bytes.start..segment.base() + bytes.end;
+            if let Some(damage) = &self.damage {
+                damage.suspect(positions.clone());
+            }
+            if self.report.result.more_findings == 0 {
+                self.suspects.push(DamagedRange { positions, cause });
+            }
         }
     }
 
@@ -487,7 +503,7 @@ impl Verification {
             let finding = Finding::new(kind, segment.path(), text);
             let finding = finding.with_bytes(from.since(segment.base())..segment.len_bytes());
             self.report.add(finding.with_range(from..segment.end()));
-            self.suspect(&(from..segment.end()));
+            self.suspect(&(from..segment.end()), DamageCause::Unreadable);
         }
         self.report.add_unreadable(at..segment.end());
         self.scan.continue_at(segment.end());

@@ -371,6 +371,9 @@ fn corrupt_files_about_backups_stop_no_store_and_allow_no_update() {
         disk.flip(Path::new(path), 11, 1).unwrap();
     }
     assert_eq!(store.inspect().unwrap().backup_age_ms, None);
+    // The file has two copies.
+    store.backup("/backup").unwrap();
+    disk.corrupt(Path::new("/backup/.spanlog/source"), 11, &[0; 60]).unwrap();
     assert_eq!(store.backup("/backup").unwrap_err().kind(), ErrorKind::Invalid);
     check(&open_backup(&disk, "/backup"), 0..6);
 }

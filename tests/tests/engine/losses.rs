@@ -343,6 +343,8 @@ fn a_message_that_a_repair_has_removed_is_not_missing_after_a_restore() {
     let (disk, positions) = create();
     disk.flip(Path::new("/d0/00000000000000000000"), positions[5].get() + 100, 0x10).unwrap();
     repair(&disk, &bare_options());
+    // As if the repair had been interrupted before its last step.
+    disk.remove(Path::new("/store/.spanlog/losses")).unwrap();
     back_up(&disk, &open(&disk, bare_options()).unwrap(), "/new");
     let restored = abandon(&disk, "/d0").restore("/new").unwrap();
     known_fault("restore-misses-unused-offsets", restored.missing.is_empty());
@@ -851,6 +853,8 @@ fn lost_disk_after_a_repair() -> (Arc<MemDisk>, Vec<u32>) {
         Verification::on(disk.clone(), fixed_clock(), ROOT, &bare_options()).unwrap();
     verification.run().unwrap();
     RepairPlan::of(&verification).unwrap().apply().unwrap();
+    // As if the repair had been interrupted before its last step.
+    disk.remove(Path::new("/store/.spanlog/losses")).unwrap();
     let store = open(&disk, bare_options()).unwrap();
     let left = all_numbers(&store);
     assert_eq!(left.len(), MESSAGES as usize - 1);

@@ -57,6 +57,7 @@ mod reopening;
 mod repair;
 mod replication;
 mod reserved_offsets;
+mod restoring;
 mod returned_files;
 mod saved_files;
 mod scrub;

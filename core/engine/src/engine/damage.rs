@@ -1,17 +1,18 @@
 //! Keeps the list of damage in agreement with the log, saves it and reports it (decision 119).
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
-use crate::directory::BoundedRoot;
+use crate::directory::{BoundedRoot, registry_path};
 use crate::disk::{Disk, is_device_error};
 use crate::engine::Engine;
 use crate::engine::entries::review_entries;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{DAMAGE, is_unreadable, private_dir, should_rebuild};
 use crate::log::{
-    DamageCause, Damaged, Effort, LogState, confirm_damage, examine_with, is_damage_at,
+    DamageCause, DamageList, Damaged, DamagedRange, Effort, LogState, confirm_damage, examine_with,
+    is_damage_at,
 };
 
 /// A review begins no examination after this time, in milliseconds. The next one continues.
@@ -102,6 +103,13 @@ pub(crate) fn is_bad_sector_of_index(engine: &Engine, error: &Error) -> bool {
 /// Reads the file once. A read-only store follows it, and leaves its examination to the writer:
 /// monitoring must not read a bad sector at each scrape.
 pub fn load_damage(engine: &Engine) {
+    if engine.options.read_only || !engine.log.damage.is_loaded() {
+        reload_damage(engine);
+    }
+}
+
+/// Reads the file again, to which [`note_damage`] may have added ranges.
+pub(crate) fn reload_damage(engine: &Engine) {
     if let Err(error) = load(engine) {
         log::debug!("cannot read the list of damage yet: {error}");
     }
@@ -109,7 +117,7 @@ pub fn load_damage(engine: &Engine) {
 
 fn load(engine: &Engine) -> Result<()> {
     let is_writer = !engine.options.read_only;
-    if is_writer && engine.log.damage.is_loaded() || !has_root(engine) {
+    if !has_root(engine) {
         return Ok(());
     }
     let bytes = match engine.disk.read(&path(engine)) {
@@ -139,6 +147,30 @@ pub(crate) fn save_damage(engine: &Engine) {
     });
     if let Err(error) = saved {
         log::debug!("cannot save the list of damage yet: {error}");
+    }
+}
+
+/// Adds ranges to the file of a store that this process has not opened for writing, as far as it
+/// may. Each is within one segment. A writer examines them when it opens or restores the store.
+pub fn note_damage(disk: &dyn Disk, root: &Path, found: &[DamagedRange], segment_len: u64) {
+    let note = || {
+        // A store of RocketMQ gets no file of spanlog.
+        if found.is_empty() || disk.is_read_only(root) || disk.stat(&registry_path(root))?.is_none()
+        {
+            return Ok(());
+        }
+        let path = private_dir(root).join(DAMAGE);
+        let list = DamageList::default();
+        list.load(disk.read(&path)?.unwrap_or_default(), None, segment_len);
+        for range in found {
+            list.replace(&range.positions, std::slice::from_ref(range), segment_len);
+        }
+        list.save(|bytes| disk.replace(&path, bytes))
+    };
+    if let Err(error) = note() {
+        log::warn!(
+            "the store cannot remember this damage; `spanlog scrub` finds it again: {error}"
+        );
     }
 }
 

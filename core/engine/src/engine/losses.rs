@@ -138,6 +138,33 @@ impl<'a> LossList<'a> {
     }
 }
 
+/// Lists the messages as lost whose place fillers have taken in the ordered ranges `filled`.
+/// `known` are some of them, which the queues cannot tell from those of an expired gap beside them.
+pub fn record_fillers(
+    engine: &Engine,
+    filled: &[Range<Position>],
+    known: Vec<MissingRange>,
+) -> Result<()> {
+    let mut list = LossList::lock(engine);
+    let mut ranges = list.ranges(&lost_gaps(engine))?.to_vec();
+    let mut claimed = OffsetSet::default();
+    for mut range in known {
+        claimed.claim(&mut range);
+    }
+    let expired = engine.directories.registry().expired_positions();
+    for range in &mut ranges {
+        if without(std::slice::from_ref(&range.positions), &expired).is_empty() {
+            claimed.claim(range);
+        }
+    }
+    for range in describe(engine, filled)? {
+        ranges.push(MissingRange { bytes: 0, ..range });
+    }
+    list.known.ranges = Some(Arc::new(ranges));
+    engine.losses.count_change();
+    list.save()
+}
+
 /// Reads the lost ranges, and returns true if there are any.
 pub(crate) fn load_losses(engine: &Engine) -> Result<bool> {
     let mut list = LossList::lock(engine);

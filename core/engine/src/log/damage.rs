@@ -219,7 +219,7 @@ impl DamageList {
     }
 
     /// Replaces what is known about the positions that were `examined` by what was `found` there.
-    pub(super) fn replace(
+    pub(crate) fn replace(
         &self,
         examined: &Range<Position>,
         found: &[DamagedRange],
@@ -276,6 +276,9 @@ impl DamageList {
     pub(crate) fn load(&self, bytes: Vec<u8>, due_ms: Option<i64>, segment_len: u64) {
         let (mut ranges, pass) = decode_damage(&bytes).unwrap_or_default();
         let mut state = self.state.lock();
+        if due_ms.is_some() && state.saved.as_ref() == Some(&bytes) {
+            return;
+        }
         // A writer may have a later pass by now.
         if let Some(pass) = pass.filter(|_| due_ms.is_none() || state.scrub.pass.is_none()) {
             state.scrub.remaining_bytes = sum_lengths(&pass.remaining);

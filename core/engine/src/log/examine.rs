@@ -141,6 +141,38 @@ fn note_failure(log: &Log, examiner: &Examiner, error: &Error) {
     }
 }
 
+/// Where [`read_until_invalid`] has stopped.
+pub(crate) enum Passage {
+    /// At the end of its range, or at bytes that are readable but not valid.
+    Readable(Position),
+    /// At a bad sector, and the next valid record if there is one.
+    Unreadable(Position, Option<Position>),
+}
+
+/// Visits the records in `part` of a file sector by sector, for an opening. Requires: a record
+/// begins at its start.
+pub(crate) fn read_until_invalid(
+    sectors: Sectors,
+    part: Range<Position>,
+    visit: &mut dyn FnMut(MessageView<'_>) -> Result<()>,
+) -> Result<Passage> {
+    let mut examiner = Examiner::new(sectors, part);
+    let base = examiner.base;
+    let Range { start: mut at, end } = examiner.part;
+    while at < end && !examiner.has_padding(at)? {
+        let size = examiner.size_at(at)?;
+        let needed = at..end.min(at + size.unwrap_or(SIZE_PREFIX_BYTES));
+        if !examiner.is_readable(needed.clone())? {
+            let next = examiner.first_boundary(at + 1..end)?;
+            return Ok(Passage::Unreadable(base + at, next.map(|next| base + next)));
+        }
+        let Some(view) = examiner.record(needed)? else { return Ok(Passage::Readable(base + at)) };
+        at += u64::from(view.size());
+        visit(view)?;
+    }
+    Ok(Passage::Readable(base + end))
+}
+
 /// Returns the store time of the first record that the opening has found, if that can be read.
 pub(crate) fn first_store_ms(log: &Log) -> Option<i64> {
     let snapshot = log.snapshot();

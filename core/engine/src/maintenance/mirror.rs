@@ -12,9 +12,8 @@ use crate::engine::Engine;
 use crate::engine::append::append_at;
 use crate::engine::background::Checkpointer;
 use crate::engine::damage::review_damage;
-use crate::engine::losses::{LossList, describe, lost_gaps, without};
+use crate::engine::losses::{LossList, describe, lost_gaps, record_fillers, without};
 use crate::error::{Error, ErrorKind, Result};
-use crate::index::checkpoint::MissingRange;
 use crate::index::consume_queue::{ConsumeQueue, MAX_EXPECTED_GAP, MAX_GAP};
 use crate::log::{Ancestry, MIN_FILLER_BYTES, Purpose, filler};
 use crate::maintenance::heal::{Source, heal_ranges, needs};
@@ -166,19 +165,13 @@ impl<'a> Mirror<'a> {
         if gaps.is_empty() && omitted.is_empty() {
             return Ok(());
         }
-        let mut list = LossList::lock(engine);
-        let mut ranges = list.ranges(&gaps)?.to_vec();
-        for filled in describe(engine, &without(&omitted, &gaps))? {
-            ranges.push(MissingRange { bytes: 0, ..filled });
-        }
-        list.known.ranges = Some(Arc::new(ranges));
-        engine.losses.count_change();
-        list.save()
+        let filled = without(&omitted, &gaps);
+        record_fillers(engine, &filled, describe(self.source, &filled)?)
     }
 
     /// Adds what earlier updates had to leave out, and replaces what is known to be damaged, as far
-    /// as the source has it now.
-    pub fn heal(self) -> Result<()> {
+    /// as the source has it now. Returns the number of segments that have changed.
+    pub fn heal(self) -> Result<u64> {
         review_damage(self.engine);
         let deleted = Position::ZERO..self.source.log.start();
         // Its list of damage may be outdated, so those records are tried.
@@ -186,9 +179,9 @@ impl<'a> Mirror<'a> {
         let absent = without(&needs(self.source), &Vec::from_iter(damaged));
         let ranges = without(&without(&needs(self.engine), &[deleted]), &absent);
         if ranges.is_empty() {
-            return Ok(());
+            return Ok(0);
         }
-        heal_ranges(self.engine, &ranges, &[&self], None).map(drop)
+        Ok(heal_ranges(self.engine, &ranges, &[&self], None)?.segments)
     }
 }
 

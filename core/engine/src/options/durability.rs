@@ -100,7 +100,8 @@ pub enum OnDamage {
     #[default]
     Refuse,
     /// Skips corrupt records and keeps those before and after them. If the disk cannot read a
-    /// range, the first read fails with that range, and later reads skip it.
+    /// range, the first read fails with that range, and later reads skip it. An opening also skips
+    /// bad sectors, and extends a segment file that was cut short.
     Skip,
     /// Truncates the log before the first corrupt record, as RocketMQ does. All later records are
     /// lost.

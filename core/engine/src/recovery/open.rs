@@ -17,7 +17,7 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
 use crate::directory::{
-    OldFiles, Registry, Removal, SavedWatermarks, apply_cuts, check_present, cut_missing,
+    Fault, OldFiles, Registry, Removal, SavedWatermarks, apply_cuts, check_present, cut_missing,
     read_registry, with_reserve, write_registry,
 };
 use crate::disk::slots::Slots;
@@ -26,6 +26,7 @@ use crate::engine::background::Checkpointer;
 use crate::engine::bridges::{bridged_end, seal_returned, try_close_bridges};
 use crate::engine::ceilings::open_ceilings;
 use crate::engine::changes::Unlogged;
+use crate::engine::damage::note_damage;
 use crate::engine::deletions::{check_none_forgotten, read_deletions, recover_deletions};
 use crate::engine::expirations::load_expirations;
 use crate::engine::torn::{forget_truncated, give_up_torn};
@@ -42,10 +43,11 @@ use crate::index::indexer::Indexer;
 use crate::index::key_index::KeyIndex;
 use crate::index::missing::Losses;
 use crate::log::{
-    Log, LogState, Recovered, Scan, Status, Stuck, WatermarksFile, WritePath, decode_damage,
-    salvage, truncate_where_possible,
+    DamageCause, DamagedRange, KnownEnd, Log, LogState, Recovered, Scan, Status, Stuck,
+    WatermarksFile, WritePath, decode_damage, renew_segment, resize, salvage,
+    truncate_where_possible,
 };
-use crate::options::{Durability, Options};
+use crate::options::{Durability, OnDamage, Options};
 use crate::read::retry_reading;
 use crate::record::{COPY_BYTES, Encoding, PADDING_BYTES, UniqueIds};
 use crate::recovery::bridge::Bridge;
@@ -260,6 +262,60 @@ fn finish_moves(survey: &Survey) -> bool {
     has_renamed
 }
 
+/// Turns the bytes that were cut off segment files into corrupt ones, if the operator accepts to
+/// skip those. Returns true if files have changed.
+fn extend_short_files(survey: &Survey) -> Result<bool> {
+    let Survey { disk, root, options, .. } = survey;
+    if options.read_only || options.on_damage != OnDamage::Skip || survey.watermarks.is_none() {
+        return Ok(false);
+    }
+    let mut has_changed = false;
+    for Fault { found, expected_len, .. } in &survey.inventory.faults {
+        if let Some(len) = *expected_len
+            && found.len < len
+            && found.base < survey.flushed()
+            && survey.directories.drives().is_writable(found.directory)
+        {
+            let positions = found.base + found.len..found.base + len;
+            let cut = DamagedRange { positions, cause: DamageCause::Corrupt };
+            note_damage(disk.as_ref(), root, &[cut], len);
+            resize(disk.as_ref(), &found.path, len)?;
+            has_changed = true;
+        }
+    }
+    Ok(has_changed)
+}
+
+/// Likewise for bad sectors in the segments that still have to be written or flushed.
+fn renew_unfinished(survey: &Survey) -> bool {
+    let Survey { disk, directories, options, snapshot, .. } = survey;
+    let Some(saved) = &survey.watermarks else { return false };
+    if options.read_only || options.on_damage != OnDamage::Skip || survey.acknowledged.is_some() {
+        return false;
+    }
+    let mut has_changed = false;
+    for segment in snapshot.segments().iter().filter(|segment| saved.flushed < segment.end()) {
+        let is_leaving = is_moving(segment.path())
+            || saved.has_failed(segment.directory(), segment.base())
+            || snapshot.prefix_at(segment.base()).is_some();
+        if is_leaving || !directories.drives().is_writable(segment.directory()) {
+            continue;
+        }
+        let end = match (survey.clean_end(), snapshot.from(segment.end())) {
+            (Some(_), _) => KnownEnd::Flushed,
+            (None, Some(_)) => KnownEnd::Later,
+            (None, None) => KnownEnd::Unknown,
+        };
+        let renewed = renew_segment(disk.as_ref(), directories, segment, saved.flushed, end);
+        // The store may open nevertheless, and the copy may have its name already.
+        has_changed |= renewed.unwrap_or_else(|error| {
+            log::warn!("cannot rid {} of bad sectors: {error}", segment.path().display());
+            true
+        });
+    }
+    has_changed
+}
+
 impl Survey {
     /// Surveys the store at `root`, and checks that its files are valid and complete.
     fn checked(
@@ -270,9 +326,17 @@ impl Survey {
         gaps: Gaps,
     ) -> Result<Self> {
         let mut survey = Self::new(disk, clock, root, options)?;
+        if extend_short_files(&survey)? {
+            drop(survey);
+            survey = Self::new(disk, clock, root, options)?;
+        }
         survey.inventory.check_files()?;
         if !options.read_only && finish_copies(&survey) {
             // It has the old names, and the locks of the directories.
+            drop(survey);
+            survey = Self::new(disk, clock, root, options)?;
+        }
+        if renew_unfinished(&survey) {
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;
         }

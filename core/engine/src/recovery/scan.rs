@@ -10,13 +10,17 @@ use super::new_root::may_be_unflushed;
 use super::survey::{fetches_gaps, is_new_root};
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
+use crate::disk::is_device_error;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::RecordBuffer;
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::needs_rebuild;
-use crate::log::{Damaged, Scan, StopReason, is_spoiled, lacks_only_head, may_lack_write};
+use crate::log::{
+    Damaged, Passage, Scan, Sectors, StopReason, is_spoiled, lacks_only_head, may_lack_write,
+    read_until_invalid,
+};
 use crate::options::OnDamage;
-use crate::record::Content;
+use crate::record::{Content, MessageView};
 use crate::recovery::bridge::Bridge;
 use crate::recovery::survey::Survey;
 
@@ -61,8 +65,10 @@ impl Survey {
     /// or `None` if the table does not match the files.
     pub(crate) fn restore_queues(&self) -> Result<Option<Position>> {
         let Some(offset_table) = &self.offset_table else { return Ok(None) };
-        if !self.fits(offset_table)? {
-            return Ok(None);
+        match self.fits(offset_table) {
+            Ok(true) => {}
+            Err(error) if !may_skip(self, &error) => return Err(error),
+            Ok(false) | Err(_) => return Ok(None),
         }
         let defers = self.can_defer_queues(offset_table);
         match self.queues.resume(&offset_table.queues, self.first_base(), defers) {
@@ -173,7 +179,8 @@ impl Survey {
         let limit = if has_many { self.flushed() } else { Position::MAX_STORED };
         let acknowledged = self.acknowledged.map_or(u64::MAX, Position::get);
         let truncate = loop {
-            let stop = scan.run(&mut |view| {
+            let has_bridge = bridge.is_some();
+            let mut visit = |view: MessageView<'_>| {
                 if view.position().get() >= acknowledged {
                     return Ok(());
                 }
@@ -187,7 +194,16 @@ impl Survey {
                     self.queues.publish(limit);
                 }
                 Ok(())
-            })?;
+            };
+            let stop = match scan.run(&mut visit) {
+                Err(error) if may_skip(self, &error) && !has_bridge => {
+                    if pass_bad_sector(self, scan, error, &mut visit, &mut report.skipped)? {
+                        break false;
+                    }
+                    continue;
+                }
+                stop => stop?,
+            };
             let at = scan.position();
             let was_closed_here = stop == StopReason::Unwritten && self.clean_end() == Some(at);
             // The writing process may be truncating the rest.
@@ -281,6 +297,49 @@ impl Survey {
         })?;
         Ok(oldest.is_none_or(|time| time >= self.rocketmq.log_time_ms))
     }
+}
+
+/// Returns true if `error` may be about a bad sector, and the operator accepts to skip one.
+fn may_skip(survey: &Survey, error: &Error) -> bool {
+    survey.options.on_damage == OnDamage::Skip && is_device_error(error)
+}
+
+/// Moves a `scan` that has failed past the next bad sector of its file. Returns true if the log
+/// ends there.
+///
+/// # Errors
+/// The `error` of the scan, if nothing shows where the log continues or ends.
+fn pass_bad_sector(
+    survey: &Survey,
+    scan: &mut Scan,
+    error: Error,
+    visit: &mut dyn FnMut(MessageView<'_>) -> Result<()>,
+    skipped: &mut Vec<Damaged>,
+) -> Result<bool> {
+    let from = scan.position();
+    let Some((segment, part)) = survey.snapshot.file_at(from) else { return Err(error) };
+    let sectors = Sectors::new(&survey.directories, segment);
+    let (at, next) = match read_until_invalid(sectors, from..part.end, visit)? {
+        Passage::Readable(at) if at == from => return Err(error),
+        Passage::Readable(at) => {
+            scan.continue_at(at);
+            return Ok(false);
+        }
+        Passage::Unreadable(at, next) => (at, next),
+    };
+    let is_finished = part.end <= survey.flushed();
+    let end = match (next, survey.clean_end()) {
+        (Some(next), _) => next,
+        (None, _) if is_finished => part.end,
+        (None, Some(end)) if at <= end => end,
+        (None, _) => return Err(error),
+    };
+    if at < end {
+        let reason = "the disk cannot read a sector".to_owned();
+        skipped.push(Damaged { range: at..end, path: scan.path(), reason });
+    }
+    scan.advance_to(end);
+    Ok(next.is_none() && !is_finished)
 }
 
 fn refusal(damage: Damaged) -> Error {

@@ -10,18 +10,18 @@ use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
     drop_applied_cuts, drop_outdated_cuts, exempt_later_segments, holds_segments, is_lost,
     manifest_watermarks, read_registry, refuse_dledger_root, refuse_segment_directory,
-    set_manifest_start, split_lists, with_reserve,
+    set_manifest_start, split_lists, with_reserve, write_registry,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Budget, SegmentList};
 use crate::files::{
     ABORT, ACKNOWLEDGED, BATCH_QUEUES, CATALOGUE, CHECKPOINT, DESTROYING, FLOORS, KEYS, LOCK,
-    LOSSES, OFFSET_TABLE, QUEUES, SAVED, WATERMARKS, ignoring_bad_files, private_dir,
+    LOSSES, OFFSET_TABLE, QUEUES, SAVED, SOURCE, WATERMARKS, ignoring_bad_files, private_dir,
 };
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_losses};
 use crate::index::consume_queue::{QueueStorage, Queues};
-use crate::log::read_acknowledged;
+use crate::log::{Ancestry, Descent, read_acknowledged};
 use crate::options::{OnDamage, OptionScope, Options, Table};
 use crate::read::retry_reading;
 
@@ -475,6 +475,21 @@ impl Survey {
         let Some(offset_table) = self.offset_table.clone() else { return Ok(()) };
         let bytes = OffsetTable { last: None, ..offset_table }.encode();
         self.disk.replace(&self.offset_table_path(), &bytes)
+    }
+
+    /// Lists a missing range at the start of a backup as lost, so that an update adds it again. An
+    /// opening would take it for deleted. Requires: the root is locked.
+    pub fn abandon_start_of_backup(&self, range: &Range<Position>) -> Result<()> {
+        let disk = self.disk.as_ref();
+        if range.end == self.first_base()
+            && let Some(bytes) = disk.read(&private_dir(&self.root).join(SOURCE))?
+            && Ancestry::decode(&bytes).is_ok_and(|known| known.descent == Descent::Backup)
+            && let Some(mut registry) = read_registry(disk, &self.root)?
+        {
+            registry.add_lost(std::slice::from_ref(&(range.start.get()..range.end.get())));
+            write_registry(disk, &self.root, &registry)?;
+        }
+        Ok(())
     }
 
     /// Returns true if all directories of the store are online. Missing segments are lost then.

@@ -382,7 +382,7 @@ pub fn fill_reserved_offsets(engine: &Engine) -> Result<()> {
     engine.index_to(position)?;
     let _indexing = engine.indexer.lock();
     let next = IndexEntry { position, ..IndexEntry::FILLER };
-    engine.queues.fill_reserved(IndexEntry::filler_before(next, segment_len));
+    engine.queues.fill_reserved(&engine.queues.all(), IndexEntry::filler_before(next, segment_len));
     Ok(())
 }
 

@@ -43,12 +43,16 @@ pub struct Ancestry {
     pub time_ms: Option<i64>,
     /// The ranges that were left out since then, and that the list of losses does not have yet.
     pub omitted: Vec<Range<Position>>,
+    /// The source has saved that time as the one of its last backup.
+    pub is_remembered: bool,
 }
 
 impl Ancestry {
-    /// Decodes the file.
+    /// Decodes the file. It has its envelope twice, because nothing else could replace it.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
-        let ancestry: Self = envelope::decode(Kind::Ancestry, bytes)?;
+        let (first, second) = bytes.split_at(bytes.len() / 2);
+        let decode = |half| envelope::decode::<Self>(Kind::Ancestry, half);
+        let ancestry = decode(first).or_else(|_| decode(second))?;
         let bounds = ancestry.omitted.iter().flat_map(|range| [range.start, range.end]);
         if !bounds.chain([Position::MAX_STORED]).is_sorted() {
             return Err(Error::new(ErrorKind::Corrupt, "the omitted ranges are not in order"));
@@ -136,7 +140,7 @@ impl Lineage {
     }
 
     fn write(&self, saved: &mut Option<Ancestry>, ancestry: Ancestry) -> Result<()> {
-        let bytes = envelope::encode(Kind::Ancestry, &ancestry);
+        let bytes = envelope::encode(Kind::Ancestry, &ancestry).repeat(2);
         let disk = self.directories.root_disk();
         self.directories.write_with_reserve(|| disk.replace(&self.path, &bytes))?;
         self.publish(saved, ancestry);
@@ -163,12 +167,13 @@ mod tests {
             end,
             time_ms: Some(2),
             omitted: Vec::new(),
+            is_remembered: true,
         };
         let bytes = envelope::encode(Kind::Ancestry, &ancestry);
         assert_eq!(
             bytes[..bytes.len() - 4],
-            *b"SPAN\x0e\x01\0\0\0\x16\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\xac\x02\x01\x04\0"
+            *b"SPAN\x0e\x01\0\0\0\x17\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\xac\x02\x01\x04\0\x01"
         );
-        assert_eq!(Ancestry::decode(&bytes).unwrap(), ancestry);
+        assert_eq!(Ancestry::decode(&bytes.repeat(2)).unwrap(), ancestry);
     }
 }

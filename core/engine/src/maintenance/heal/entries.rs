@@ -6,13 +6,15 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::slice;
+use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
+use crate::engine::entries::{correct_entry, name_of, repair_entry};
 use crate::engine::losses::describe;
 use crate::error::Result;
-use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill, backfill_end};
+use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry, backfill, backfill_end};
 use crate::index::key_index::hash_record;
 use crate::record::{MIN_RECORD_BYTES, MessageView};
 
@@ -27,6 +29,8 @@ pub(super) enum Listing {
     Unindexed,
     /// Its queue has not reached its offset, or has assigned that again in a later segment.
     Unassigned,
+    /// Its entry describes no record, and differs from the right one in so many bits.
+    Garbled(u32),
     /// The log had another record.
     Contradicted,
 }
@@ -51,6 +55,8 @@ pub(super) struct Entries<'a> {
     pub(super) holes: Vec<Range<Position>>,
     /// The first and the last record with keys.
     keyed: Option<[Position; 2]>,
+    /// The position and the store time of the last record that gets an entry.
+    last_new: Option<(Position, i64)>,
     /// Number of messages that become readable.
     pub(super) messages: u64,
 }
@@ -64,7 +70,16 @@ impl<'a> Entries<'a> {
             }
         }
         let queues = BTreeMap::new();
-        Self { engine, positions, indexed, queues, holes: Vec::new(), keyed: None, messages: 0 }
+        Self {
+            engine,
+            positions,
+            indexed,
+            queues,
+            holes: Vec::new(),
+            keyed: None,
+            last_new: None,
+            messages: 0,
+        }
     }
 
     /// Looks a record up. Requires: it follows those that were added.
@@ -76,7 +91,7 @@ impl<'a> Entries<'a> {
         }
         let offset = view.queue_offset().get();
         let queue = engine.queues.find(view.topic(), view.queue());
-        let Some(queue) = queue.filter(|queue| offset < queue.entry_bounds().max.get()) else {
+        let Some(queue) = queue.filter(|queue| offset < queue.reserved_end().get()) else {
             return Ok(Listing::Unassigned);
         };
         if let Some((_, entry)) = queue.next_entry(offset, offset + 1)? {
@@ -87,8 +102,11 @@ impl<'a> Entries<'a> {
             // A time of delivery depends on the options.
             let is_time = i32::try_from(expected.tag_code).is_err();
             let tag_code = if is_time { entry.tag_code } else { expected.tag_code };
-            return Ok(if entry == (IndexEntry { tag_code, ..expected }) {
+            let bits = differing_bits(entry, IndexEntry { tag_code, ..expected });
+            return Ok(if bits == 0 {
                 Listing::Listed
+            } else if self.is_garbled(&queue, view, entry, bits)? {
+                Listing::Garbled(bits)
             } else if entry.position >= self.positions.end {
                 Listing::Unassigned
             } else {
@@ -109,6 +127,39 @@ impl<'a> Entries<'a> {
         }
     }
 
+    /// Returns true if damage may explain why `entry` differs from that of `view` in some `bits`.
+    fn is_garbled(
+        &self,
+        queue: &ConsumeQueue,
+        view: &MessageView<'_>,
+        entry: IndexEntry,
+        bits: u32,
+    ) -> Result<bool> {
+        // Without a checksum, the damage may be in the record.
+        if !view.has_record_checksum() {
+            return Ok(false);
+        }
+        if (self.positions.end..self.engine.log.appended()).contains(&entry.position) {
+            // Unless it is out of order, it may be that of a later message which is missing too.
+            let offset = view.queue_offset().get();
+            let next = queue.next_entry(offset + 1, offset + 2)?;
+            if next.is_none_or(|(_, next)| entry.end() <= next.position) {
+                return Ok(false);
+            }
+        }
+        Ok(match correct_entry(self.engine, view) {
+            Ok(correction) => correction.is_some(),
+            // It points to bytes that cannot be read.
+            Err(_) => bits == 1,
+        })
+    }
+
+    /// Replaces the garbled entry of a record that the log is known to have had.
+    pub(super) fn rewrite(&self, view: &MessageView<'_>) -> Result<()> {
+        let entry = IndexEntry::of(view, &self.engine.options.delay_levels);
+        repair_entry(self.engine, &name_of(view), entry)
+    }
+
     fn change_of(&mut self, view: &MessageView<'_>) -> &mut QueueChange {
         self.queues.entry((view.topic().to_owned(), view.queue())).or_default()
     }
@@ -120,6 +171,7 @@ impl<'a> Entries<'a> {
         let change = self.change_of(view);
         if listing == Listing::Forgotten {
             change.new.push((view.queue_offset().get(), entry));
+            self.last_new = Some((view.position(), view.store_ms()));
         }
         let mut hashes = Vec::new();
         hash_record(view, &mut hashes);
@@ -182,6 +234,7 @@ impl<'a> Entries<'a> {
     /// the store time of the last record of a new file.
     pub(super) fn apply(&self, last: Option<(Position, i64)>) -> Result<()> {
         let engine = self.engine;
+        let ends_later = self.fill_reserved();
         if self.has_new() || !self.holes.is_empty() {
             engine.write_entries_to(engine.indexed())?;
         }
@@ -196,12 +249,33 @@ impl<'a> Entries<'a> {
         if starts_earlier {
             engine.queues.raise_min(engine.log.start())?;
         }
-        let end = self.positions.end;
-        let has_other_last = last.is_some_and(|last| engine.indexer.restore_last(end, last));
-        if starts_earlier || has_other_last {
+        let has_other_last = match (last, self.last_new) {
+            (Some(last), _) => engine.indexer.restore_last(self.positions.end, last),
+            (None, Some(new)) => engine.indexer.restore_last(new.0, new),
+            (None, None) => false,
+        };
+        if starts_earlier || ends_later || has_other_last {
             Checkpointer::new(engine).write(false)?;
         }
         Ok(())
+    }
+
+    /// Extends the queues whose last messages an opening has skipped, so that their offsets are
+    /// only reserved. Returns true if there are any.
+    fn fill_reserved(&self) -> bool {
+        let engine = self.engine;
+        let mut has_filled = false;
+        for ((topic, id), change) in &self.queues {
+            let Some(queue) = engine.queues.find(topic, *id) else { continue };
+            let Some(&(offset, _)) = change.new.last() else { continue };
+            let Bounds { min, max } = queue.entry_bounds();
+            if min == max || max.get() <= offset {
+                let _indexing = engine.indexer.lock();
+                engine.queues.fill_reserved(&[Arc::clone(&queue)], IndexEntry::FILLER);
+                has_filled = true;
+            }
+        }
+        has_filled
     }
 
     /// Returns true if the queue starts earlier now.
@@ -238,4 +312,10 @@ fn free_offsets(queue: &ConsumeQueue, position: Position) -> Result<(Range<u64>,
         Some((offset, entry)) => (start..offset, entry.position),
         None => (start..u64::MAX, Position::MAX_STORED),
     })
+}
+
+fn differing_bits(one: IndexEntry, other: IndexEntry) -> u32 {
+    (one.position.get() ^ other.position.get()).count_ones()
+        + (one.size ^ other.size).count_ones()
+        + (one.tag_code ^ other.tag_code).count_ones()
 }

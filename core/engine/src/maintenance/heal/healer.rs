@@ -15,7 +15,7 @@ use crate::engine::Engine;
 use crate::engine::backfill::{index_skipped, is_backfilling, take_step};
 use crate::engine::background::Checkpointer;
 use crate::engine::bridges::{require_no_bridge, try_close_bridges};
-use crate::engine::damage::{report_damage, review_damage};
+use crate::engine::damage::{reload_damage, report_damage, review_damage};
 use crate::engine::losses::{LossList, forget_present, lost_gaps, without};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentLocation;
@@ -41,6 +41,7 @@ pub fn heal(engine: &Engine, sources: &[&dyn Source]) -> Result<Restoration> {
 
 pub(super) fn current_needs(engine: &Engine) -> Result<Vec<Range<Position>>> {
     engine.directories.probe();
+    reload_damage(engine);
     find_vanished_files(engine);
     review_damage(engine);
     report_losses(engine)?;

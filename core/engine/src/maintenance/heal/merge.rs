@@ -262,6 +262,9 @@ impl<'a> Merge<'a> {
             let listing = self.entries.find(&item.view())?;
             match self.judge(index, &item, listing) {
                 Verdict::Same => {
+                    if matches!(listing, Listing::Garbled(_)) {
+                        self.entries.rewrite(&item.view())?;
+                    }
                     self.entries.add(&item.view(), listing);
                     self.candidates[..=index].rotate_right(1);
                     self.found_end = item.positions.end;
@@ -300,6 +303,10 @@ impl<'a> Merge<'a> {
             stretch.earlier.get_or_init(|| Sample::before(engine, stretch.positions.start));
         let ancestry = *candidate.earlier.get_or_init(|| earlier.compare(engine, source));
         let keys = compare_keys(engine, &view);
+        // The same id may have been appended to two logs, so it only outweighs a single bit.
+        if matches!(listing, Listing::Garbled(bits) if bits > 1 || keys != Verdict::Same) {
+            return Verdict::Different;
+        }
         // A rebuild forgets the steps of the clock among missing records.
         let knows_times = listing == Listing::Listed || ancestry == Verdict::Unknown;
         let is_timely = [earlier, later].iter().all(|known| known.allows_time_of(engine, &view));

@@ -82,7 +82,7 @@ impl<'a> SegmentHealer<'a> {
                 self.rebuild(Place::Prefix(prefix.range.end))?;
             }
             wanted = without(&wanted, slice::from_ref(&prefix.range));
-        } else if self.fate(&self.whole) == Fate::Lost && self.rebuild(Place::Replacing(old))? {
+        } else if self.fate(&self.whole) == Fate::Lost && self.replace_fillers(old)? {
             return Ok(());
         }
         // A lost range need not begin with a record, unlike the damage in it.
@@ -127,6 +127,20 @@ impl<'a> SegmentHealer<'a> {
         let first = self.lost.partition_point(|lost| lost.end <= part.start);
         let is_lost = self.lost.get(first).is_some_and(|lost| lost.start < part.end);
         if is_lost { Fate::Lost } else { Fate::Expected }
+    }
+
+    /// Gives a segment with lost messages a new file if that gains any. Returns true if it did.
+    fn replace_fillers(&mut self, old: &Arc<Segment>) -> Result<bool> {
+        let engine = self.engine;
+        let flushed = engine.log.flushed();
+        // Only its source can end the last segment of a backup.
+        if !self.whole.contains(&flushed) || engine.log.lineage.is_copy() {
+            return self.rebuild(Place::Replacing(old));
+        }
+        let file = SegmentFile::new(engine, old);
+        let part = self.whole.start..flushed;
+        let mut merge = Merge::new(engine, part, Fate::Lost, Some(&file), self.suppliers);
+        Ok(finds_any(&mut merge, flushed)? && self.relocate()?)
     }
 
     fn heal_damage(&mut self, range: &Range<Position>) -> Result<()> {

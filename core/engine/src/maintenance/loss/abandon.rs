@@ -476,7 +476,7 @@ pub(crate) fn fill_lost_offsets(engine: &Engine) {
     }
     let _indexing = engine.indexer.lock();
     let next = IndexEntry { position, ..IndexEntry::FILLER };
-    engine.queues.fill_reserved(IndexEntry::filler_before(next, segment_len));
+    engine.queues.fill_reserved(&engine.queues.all(), IndexEntry::filler_before(next, segment_len));
 }
 
 /// Saves the losses if their file lacks a range. A repair abandons ranges only in the registry,

@@ -167,9 +167,9 @@ impl Queues {
         self.all().iter().any(|queue| queue.lacks_last_entry())
     }
 
-    /// Adds `filler` for the reserved offsets that the files do not show.
-    pub(crate) fn fill_reserved(&self, filler: IndexEntry) {
-        for queue in self.all().iter().filter(|queue| queue.lacks_last_entry()) {
+    /// Adds `filler` for the reserved offsets that the files of `queues` do not show.
+    pub(crate) fn fill_reserved(&self, queues: &[Arc<ConsumeQueue>], filler: IndexEntry) {
+        for queue in queues.iter().filter(|queue| queue.lacks_last_entry()) {
             if queue.fill_reserved(filler) {
                 self.worklists.lock().unpublished.push(Arc::clone(queue));
             }

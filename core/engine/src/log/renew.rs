@@ -1,0 +1,81 @@
+//! Replaces an unfinished segment that has bad sectors, before its log is opened (decision 127).
+//!
+//! The log could neither flush such a file again nor append beside the sector, and there may be no
+//! other directory to continue in.
+
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::directory::{Directories, set_aside};
+use crate::disk::{Disk, HEAD_BYTES};
+use crate::error::Result;
+use crate::files::segment::name::segment_paths;
+use crate::files::segment::{Segment, create_segment_file, used_bytes, written_chunks};
+use crate::log::examine::Examiner;
+use crate::log::sectors::{MAX_LOCATED_BYTES, SPOILED_HEAD, Sectors};
+
+/// Where a log ends, relative to one of its segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KnownEnd {
+    /// At the flushed position, because it was closed.
+    Flushed,
+    /// In a later segment.
+    Later,
+    /// Only the records can tell.
+    Unknown,
+}
+
+/// Replaces `segment` by a copy of its readable bytes if it has a bad sector at `flushed` or later,
+/// and sets the old file aside. Returns true if it did.
+pub(crate) fn renew_segment(
+    disk: &dyn Disk,
+    directories: &Arc<Directories>,
+    segment: &Arc<Segment>,
+    flushed: Position,
+    end: KnownEnd,
+) -> Result<bool> {
+    let base = segment.base();
+    let len = segment.len_bytes();
+    let old = segment.open_as_it_is()?;
+    let mut sectors = Sectors::new(directories, segment);
+    for chunk in written_chunks(old.as_ref(), flushed.since(base + 1))? {
+        sectors.read(chunk)?;
+    }
+    sectors.retry(0)?;
+    if sectors.bad.is_empty() {
+        return Ok(false);
+    }
+    let dir = segment.path().parent().expect("a segment file is in a directory");
+    let new = create_segment_file(disk, dir, len, used_bytes(old.as_ref())?, len)?;
+    for chunk in written_chunks(old.as_ref(), 0)? {
+        new.write_at(chunk.start, &sectors.read(chunk.clone())?)?;
+    }
+    let mut examiner = Examiner::new(sectors.clone(), base..segment.end());
+    let (_, found) = examiner.run(&(base..segment.end()), &mut |_| {})?;
+    if examiner.bad_bytes() > sectors.bad_bytes() || sectors.bad_bytes() >= MAX_LOCATED_BYTES {
+        // The disk fails as a whole.
+        return Ok(false);
+    }
+    for range in found {
+        let bytes = range.positions.start - base..range.positions.end - base;
+        if !sectors.has_bad(&bytes) {
+            continue;
+        }
+        // A record that lacks bytes must pass neither for valid nor for a torn end.
+        let head = match end {
+            KnownEnd::Flushed => [0; HEAD_BYTES],
+            KnownEnd::Unknown if bytes.end == len => return Ok(false),
+            KnownEnd::Unknown | KnownEnd::Later => SPOILED_HEAD,
+        };
+        new.write_at(bytes.start, &head[..HEAD_BYTES.min((bytes.end - bytes.start) as usize)])?;
+    }
+    new.sync()?;
+    // As in a move, the copy is the segment once it has this name.
+    let [moving, plain] = segment_paths(dir, base);
+    new.link(&moving)?;
+    disk.sync_dir(dir)?;
+    let aside = set_aside(disk, &plain)?;
+    log::warn!("replaced a segment that has bad sectors; its old file is {}", aside.display());
+    disk.rename(&moving, &plain)?;
+    disk.sync_dir(dir).map(|()| true)
+}

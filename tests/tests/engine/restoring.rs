@@ -1,0 +1,307 @@
+//! Restores and updates of backups despite other damage (decision 127).
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::config::OnDamage;
+use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::repair::{RepairPlan, Verification};
+use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
+use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::small_store::{self, ROOT, TOPIC, files, fixed_clock, open};
+
+use crate::known_faults::{copy, trim_all};
+
+/// They fill three segments of 13 messages, and half of another one.
+const COUNT: usize = 46;
+const SEGMENT_BYTES: u64 = 32 << 10;
+const BACKUP: &str = "/backup";
+
+fn options() -> Options {
+    small_store::options().segment_size(SEGMENT_BYTES)
+}
+
+fn skipping() -> Options {
+    options().on_damage(OnDamage::Skip)
+}
+
+fn append(store: &Store, topic: &str, count: usize) -> Vec<Position> {
+    let message = Message::new(topic, 0, &[7; 2300]);
+    (0..count).map(|_| store.append(&message).unwrap().position).collect()
+}
+
+/// Returns a store with a complete backup, and the positions of its messages.
+fn backed_up() -> (Arc<MemDisk>, Store, Vec<Position>) {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    let positions = append(&store, TOPIC, COUNT);
+    store.backup(BACKUP).unwrap();
+    (disk, store, positions)
+}
+
+fn open_backup(disk: &Arc<MemDisk>) -> Store {
+    Store::open_on(disk.clone(), fixed_clock(), BACKUP, Options::new().background(false)).unwrap()
+}
+
+fn locate(store: &Store, position: Position) -> (PathBuf, u64) {
+    let segment = store.segments().unwrap().into_iter().rfind(|one| one.base <= position).unwrap();
+    (segment.path, position - segment.base)
+}
+
+fn flip(disk: &MemDisk, (path, at): &(PathBuf, u64)) {
+    disk.flip(path, at + 90, 1).unwrap();
+}
+
+fn with_bad_sector(disk: &Arc<MemDisk>, (path, at): (PathBuf, u64)) -> Arc<FaultDisk> {
+    let faulty = Arc::new(FaultDisk::new(disk.clone()));
+    let bad_sector = Some((path, at / 4096 * 4096));
+    faulty.set_conditions(Conditions {
+        bad_sector,
+        bad_sector_moves: true,
+        ..Conditions::default()
+    });
+    faulty
+}
+
+fn readable(store: &Store, topic: &str) -> usize {
+    let is_readable = |offset: &QueueOffset| {
+        let batch = store.read(topic, 0, *offset, ReadLimits::new().max_messages(1));
+        let Ok(batch) = batch else { return false };
+        let Some(stored) = batch.get(0) else { return false };
+        stored.decode_verified().is_ok_and(|view| view.queue_offset() == *offset)
+    };
+    (0..COUNT as u64).map(QueueOffset::new).filter(is_readable).count()
+}
+
+fn verify(disk: &Arc<MemDisk>, root: &str) -> Verification {
+    let mut check = Verification::on(disk.clone(), fixed_clock(), root, &Options::new()).unwrap();
+    check.run().unwrap();
+    check
+}
+
+fn repair(disk: &Arc<MemDisk>, root: &str) {
+    RepairPlan::of(&verify(disk, root)).unwrap().apply().unwrap();
+}
+
+#[track_caller]
+fn restore_and_close(disk: &Arc<MemDisk>, store: &Store) {
+    let restored = store.restore(BACKUP).unwrap();
+    assert_eq!((restored.missing, restored.damaged), (Vec::new(), Vec::new()));
+    assert_eq!(readable(store, TOPIC), COUNT);
+    store.close().unwrap();
+    let verification = verify(disk, ROOT);
+    assert!(verification.is_sound(), "{:?}", verification.findings());
+    assert_eq!(readable(&open(disk, options()).unwrap(), TOPIC), COUNT);
+}
+
+#[test]
+fn a_flipped_bit_in_a_queue_does_not_disown_the_backup() {
+    for (offset, byte) in [(20, 4), (20, 5), (20, 7), (20, 11), (20, 19), (41, 19)] {
+        println!("byte {byte} of entry {offset}");
+        let (disk, store, positions) = backed_up();
+        let (path, _) = locate(&store, positions[offset]);
+        store.close().unwrap();
+        let mut queue = files(disk.as_ref(), &Path::new(ROOT).join("consumequeue").join(TOPIC));
+        queue.sort();
+        let len = queue[0].1;
+        let at = 20 * offset as u64 + byte;
+        disk.flip(&queue[(at / len) as usize].0, at % len, 1).unwrap();
+        let dir = path.parent().unwrap();
+        disk.lose(dir);
+        let store = open(&disk, options()).unwrap();
+        if byte != 7 {
+            store.remove_directory(dir).unwrap();
+        }
+        store.restore(BACKUP).unwrap();
+        assert_eq!(readable(&store, TOPIC), COUNT);
+    }
+}
+
+#[test]
+fn a_bad_sector_that_stops_an_opening_is_restored() {
+    for (offset, is_killed) in [(45, false), (20, true), (41, true)] {
+        println!("message {offset}, killed: {is_killed}");
+        let (disk, store, positions) = backed_up();
+        let place = locate(&store, positions[offset]);
+        if !is_killed {
+            store.close().unwrap();
+        }
+        let disk = Arc::new(disk.kill());
+        let faulty = with_bad_sector(&disk, place);
+        assert_eq!(open(&faulty, options()).unwrap_err().kind(), ErrorKind::Io);
+        restore_and_close(&disk, &open(&faulty, skipping()).unwrap());
+    }
+}
+
+#[test]
+fn a_rebuild_of_the_queues_passes_a_bad_sector() {
+    for offset in [13, 20, 25, 41] {
+        println!("message {offset}");
+        let (disk, store, positions) = backed_up();
+        let place = locate(&store, positions[offset]);
+        store.close().unwrap();
+        disk.lose(&Path::new(ROOT).join("consumequeue"));
+        restore_and_close(&disk, &open(&with_bad_sector(&disk, place), skipping()).unwrap());
+    }
+}
+
+#[test]
+fn the_replacement_of_an_unfinished_segment_can_crash_at_any_point() {
+    let (original, store, positions) = backed_up();
+    let place = locate(&store, positions[41]);
+    for nth in 1.. {
+        let disk = Arc::new(original.kill());
+        let faulty = with_bad_sector(&disk, place.clone());
+        faulty.fail_from(nth);
+        drop(open(&faulty, skipping()));
+        if faulty.count(Operation::Link) > 0 {
+            let disk = Arc::new(disk.crash(&mut || nth % 2 == 0));
+            restore_and_close(&disk, &open(&disk, options()).unwrap());
+        }
+        if faulty.count(Operation::Replace) > 0 {
+            assert!(faulty.count(Operation::Rename) >= 2);
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_store_opens_after_a_kill_although_its_last_sector_is_bad() {
+    let (disk, store, _) = backed_up();
+    let place = locate(&store, store.watermarks().unwrap().appended);
+    let faulty = with_bad_sector(&Arc::new(disk.kill()), place);
+    known_fault("damaged-end-of-a-crash", open(&faulty, skipping()).is_ok());
+}
+
+#[test]
+fn the_last_message_of_a_queue_is_restored_after_an_opening_has_skipped_it() {
+    for count in [1, 2] {
+        let (disk, store, _) = backed_up();
+        let place = locate(&store, append(&store, "rare", count)[count - 1]);
+        store.backup(BACKUP).unwrap();
+        store.close().unwrap();
+        flip(&disk, &place);
+        restore_and_close(&disk, &open(&disk, skipping()).unwrap());
+        assert_eq!(readable(&open(&disk, options()).unwrap(), "rare"), count);
+    }
+}
+
+#[test]
+fn a_segment_that_was_cut_short_is_restored() {
+    for offset in [13, 20, 42] {
+        println!("message {offset}");
+        let (disk, store, positions) = backed_up();
+        let (path, at) = locate(&store, positions[offset]);
+        store.close().unwrap();
+        disk.write(&path, &disk.read(&path).unwrap().unwrap()[..at as usize + 50]);
+        assert_eq!(open(&disk, options()).unwrap_err().kind(), ErrorKind::Corrupt);
+        restore_and_close(&disk, &open(&disk, skipping()).unwrap());
+    }
+}
+
+#[test]
+fn damage_that_a_reading_process_has_met_is_restored() {
+    for (verifies, is_closed) in [(true, true), (true, false), (false, true)] {
+        let (disk, mut store, positions) = backed_up();
+        let place = locate(&store, positions[20]);
+        store.restore(BACKUP).unwrap();
+        if is_closed {
+            store.close().unwrap();
+        }
+        flip(&disk, &place);
+        if verifies {
+            verify(&disk, ROOT).note_damage();
+        } else {
+            open(&disk, options().read_only(true)).unwrap().backup("/other").unwrap_err();
+        }
+        if is_closed {
+            store = open(&disk, options()).unwrap();
+        }
+        restore_and_close(&disk, &store);
+    }
+}
+
+#[test]
+fn a_message_that_a_repair_has_removed_is_lost_until_it_is_restored() {
+    for offset in [0, 20, 25, 41, 45] {
+        println!("message {offset}");
+        let (disk, store, positions) = backed_up();
+        let place = locate(&store, positions[offset]);
+        store.close().unwrap();
+        flip(&disk, &place);
+        repair(&disk, ROOT);
+        let store = open(&disk, options()).unwrap();
+        assert_eq!(store.losses().unwrap()[0].messages, 1);
+        restore_and_close(&disk, &store);
+    }
+}
+
+#[test]
+fn an_update_completes_a_repaired_backup() {
+    for is_removed in [false, true] {
+        let (disk, store, positions) = backed_up();
+        let place = locate(&open_backup(&disk), positions[5]);
+        if is_removed {
+            disk.remove(&place.0).unwrap();
+            assert_eq!(store.backup(BACKUP).unwrap_err().kind(), ErrorKind::Offline);
+        } else {
+            flip(&disk, &place);
+        }
+        repair(&disk, BACKUP);
+        store.backup(BACKUP).unwrap();
+        assert_eq!(readable(&open_backup(&disk), TOPIC), COUNT);
+    }
+}
+
+#[test]
+fn a_record_that_was_left_out_after_an_expired_gap_follows_later() {
+    let (disk, store, _) = backed_up();
+    append(&store, "rare", 2);
+    append(&store, TOPIC, 30);
+    trim_all(&store);
+    let place = locate(&store, append(&store, "rare", 3)[0]);
+    append(&store, TOPIC, 20);
+    flip(&disk, &place);
+    store.backup(BACKUP).unwrap_err();
+    assert_eq!(open_backup(&disk).losses().unwrap()[0].messages, 1);
+    flip(&disk, &place);
+    store.backup(BACKUP).unwrap();
+    let backup = open_backup(&disk);
+    assert_eq!((readable(&backup, "rare"), backup.losses().unwrap()), (3, Vec::new()));
+}
+
+#[test]
+fn a_snapshot_of_the_source_does_not_continue_a_later_backup() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, TOPIC, 5);
+    let snapshot = open(&Arc::new(disk.kill()), options()).unwrap();
+    append(&snapshot, TOPIC, COUNT);
+    trim_all(&snapshot);
+    append(&store, TOPIC, 5);
+    store.backup(BACKUP).unwrap();
+    let backup = open_backup(&disk);
+    assert_eq!(copy(&snapshot, &backup).unwrap_err().kind(), ErrorKind::Invalid);
+    // The source does not remember such an update.
+    copy(&store, &backup).unwrap();
+    known_fault("snapshot-passes-for-its-source", copy(&snapshot, &backup).is_err());
+}
+
+#[test]
+fn a_cancellation_that_follows_later_takes_effect_in_the_backup() {
+    let (disk, store, _) = backed_up();
+    let later = Message::new("later", 0, b"tea").delay(Duration::from_secs(1000));
+    store.append(&later).unwrap();
+    store.append(&later.keys(&["key"])).unwrap();
+    let place = locate(&store, store.watermarks().unwrap().appended);
+    store.cancel("later", "key").unwrap();
+    append(&store, TOPIC, 20);
+    flip(&disk, &place);
+    store.backup(BACKUP).unwrap_err();
+    assert_eq!(open_backup(&disk).delayed(None, 9).unwrap().len(), 2);
+    flip(&disk, &place);
+    store.backup(BACKUP).unwrap();
+    assert_eq!(open_backup(&disk).delayed(None, 9).unwrap().len(), 1);
+}

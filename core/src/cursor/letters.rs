@@ -127,7 +127,7 @@ pub fn read_letters(
 }
 
 /// Returns the position of the letter at `offset`, if damage explains the `error` of reading it.
-pub fn damaged_letter(
+fn damaged_letter(
     engine: &Engine,
     name: &str,
     state: &Mutex<CursorState>,

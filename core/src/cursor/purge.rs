@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::engine::damage::is_given_up;
 use spanlog_engine::error::{Error, Result};
 use spanlog_engine::index::consume_queue::check_backfilled;
+use spanlog_engine::log::is_damage_at;
 use spanlog_engine::read::{Batch, location_of};
 use spanlog_engine::record::Message;
 
@@ -15,9 +15,7 @@ use crate::cursor::dead_letter::{Attempts, MAX_BATCHES};
 use crate::cursor::entry::Entry;
 use crate::cursor::jobs::JobState;
 use crate::cursor::lease::Lease;
-use crate::cursor::letters::{
-    damaged_letter, end_of_own_letters, read_letters, send_back, source_queue,
-};
+use crate::cursor::letters::{end_of_own_letters, read_letters, send_back, source_queue};
 use crate::cursor::member::Member;
 use crate::cursor::moved::end_of_unreadable_at;
 use crate::cursor::name::dead_letter_topic;
@@ -169,12 +167,14 @@ impl Cursors {
         let written = redrive.run(&self.engine);
         entry.state().is_redriving = false;
         self.engine.note_released();
+        // Also after an error, which may follow letters that were sent.
+        let saved = entry.make_durable();
         match unwritten.and(written) {
             // The call would be repeated, and would then send more than `max`.
             Err(error) if error.awaits_backfill() && redrive.sent > 0 => {}
             outcome => outcome?,
         }
-        entry.make_durable()?;
+        saved?;
         Ok(redrive.sent)
     }
 
@@ -245,37 +245,30 @@ impl Redrive<'_> {
                 return passed;
             }
             next = first;
-            let batch = match read_letters(engine, cursor, state, &mut next) {
+            let outcome = match read_letters(engine, cursor, state, &mut next) {
                 Ok(None) => return passed,
-                Ok(Some(batch)) => batch,
-                Err(error) => {
-                    let damaged = damaged_letter(engine, cursor.1, state, next, &error);
-                    if damaged.is_some_and(|position| is_given_up(engine, position)) {
-                        log::warn!("not sending back a damaged dead letter: {error}");
-                        next += 1;
-                        self.entry.add_sent(&mut state.lock(), first..next)?;
-                    } else if let Some(end) = self.end_of_unreadable(engine, next, &error) {
-                        next = end;
-                        passed = passed.and(Err(error));
-                    } else {
-                        return Err(error);
+                Ok(Some(batch)) => {
+                    let sent_before = self.sent;
+                    let outcome = self.send(engine, &batch, &mut next);
+                    // Retention cannot free a segment that is in use.
+                    drop(batch);
+                    if self.sent > sent_before {
+                        self.appender.secure()?;
                     }
-                    continue;
+                    self.entry.add_sent(&mut state.lock(), first..next)?;
+                    engine.note_released();
+                    // The letters that were sent may have made room for the next one.
+                    if next > first {
+                        continue;
+                    }
+                    outcome
                 }
+                Err(error) => Err(error),
             };
-            let sent_before = self.sent;
-            let outcome = self.send(&batch, &mut next);
-            // Retention cannot free a segment that is in use.
-            drop(batch);
-            if self.sent > sent_before {
-                self.appender.secure()?;
-            }
-            self.entry.add_sent(&mut state.lock(), first..next)?;
-            engine.note_released();
-            // Otherwise the letters that were sent may have made room for the next one.
-            if next == first {
-                return outcome;
-            }
+            let Err(error) = outcome else { return passed };
+            let Some(end) = self.end_of_unreadable(engine, next, &error) else { return Err(error) };
+            next = end;
+            passed = passed.and(Err(error));
         }
     }
 
@@ -286,7 +279,7 @@ impl Redrive<'_> {
     }
 
     /// Sends the letters of a batch. If it stops early, sets `next` to the first one not sent.
-    fn send(&mut self, batch: &Batch, next: &mut u64) -> Result<()> {
+    fn send(&mut self, engine: &Engine, batch: &Batch, next: &mut u64) -> Result<()> {
         let cursor = (&*self.entry.topic, &*self.entry.name);
         let end_of_batch = *next;
         for stored in batch {
@@ -294,7 +287,14 @@ impl Redrive<'_> {
             if *next >= self.end || self.sent == self.max {
                 return Ok(());
             }
-            if let Ok(letter) = stored.decode_verified()
+            let letter = match stored.decode_verified() {
+                // It may be healed.
+                Err(error) if is_damage_at(engine.log(), location_of(&stored), &error) => {
+                    return Err(error);
+                }
+                letter => letter,
+            };
+            if let Ok(letter) = letter
                 && let Some(queue) = source_queue(&letter, cursor.0)
                 && send_back(&letter, queue, cursor, |job| {
                     self.appender.append(job, location_of(&stored))

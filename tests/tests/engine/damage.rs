@@ -345,8 +345,11 @@ fn a_rebuild_of_the_key_index_passes_a_bad_sector_and_returns_to_it() {
                 |id: &u64| store.find_by_id(TOPIC, &id.to_string()).unwrap().is_empty();
             Vec::from_iter((0..COUNT).filter(is_missing))
         };
-        assert_eq!(missing(&subject.store), touched);
+        subject.store.wait_keys_indexed().unwrap();
         subject.probe_after(1000);
+        subject.store.find_by_id(TOPIC, &touched[0].to_string()).unwrap_err();
+        subject.probe_after(HOUR_MS);
+        assert_eq!(missing(&subject.store), touched);
         assert_eq!(subject.listed(&subject.store), touched);
         if is_reopened {
             subject.store.close().unwrap();

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use spanlog::embedding::Task;
 use spanlog::read::{Boundary, KeyQuery};
-use spanlog::{Cursor, CursorOptions, Message, Position, QueueOffset, ReadLimits, Receipt, Store};
+use spanlog::{
+    Cursor, CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Receipt, Store,
+};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{TOPIC, options};
@@ -134,15 +136,32 @@ fn a_job_that_was_corrupt_when_it_failed_runs_again_once_it_is_healed() {
 }
 
 #[test]
-fn a_redrive_passes_a_damaged_letter() {
+fn a_redrive_leaves_only_a_damaged_letter_dead() {
+    for flip in [MAGIC, BODY] {
+        let subject = Subject::new();
+        let cursor = subject.cursor();
+        assert_eq!(fail_all(&cursor), COUNT);
+        let letters = subject.store.read("%DLQ%workers", 0, QueueOffset::new(9), ReadLimits::new());
+        let position = letters.unwrap().get(0).unwrap().position();
+        subject.flip(position, flip);
+        assert_eq!(cursor.counts().unwrap().dead, COUNT as u64);
+        assert_eq!(cursor.redrive(None).unwrap_err().kind(), ErrorKind::Corrupt);
+        assert_eq!(cursor.counts().unwrap().dead, 1);
+        subject.flip(position, flip);
+        assert_eq!(cursor.redrive(None).unwrap(), 1);
+        assert_eq!(cursor.counts().unwrap().ready, COUNT as u64);
+    }
+}
+
+#[test]
+fn a_corrupt_job_is_reported_after_a_move() {
     let subject = Subject::new();
-    let cursor = subject.cursor();
-    assert_eq!(fail_all(&cursor), COUNT);
-    let letters = subject.store.read("%DLQ%workers", 0, QueueOffset::new(9), ReadLimits::new());
-    let position = letters.unwrap().get(0).unwrap().position();
-    subject.flip(position, MAGIC);
-    assert_eq!(cursor.counts().unwrap().dead, COUNT as u64);
-    assert_eq!(cursor.redrive(None).unwrap(), COUNT as u64 - 1);
-    subject.flip(position, MAGIC);
-    known_fault("passed-jobs-stay-damaged", cursor.redrive(None).unwrap() == 1);
+    let _cursor = subject.cursor();
+    subject.flip(subject.receipts[0].position, BODY);
+    for _ in 0..COUNT {
+        subject.store.append(&Message::new("other", 0, &[7; 1000])).unwrap();
+    }
+    subject.first_after_cleaning(31 * DAY);
+    assert!(subject.store.watermarks().unwrap().start > Position::ZERO);
+    known_fault("moved-job-stays-corrupt", subject.store.scrub().unwrap().damaged_bytes > 0);
 }

@@ -21,7 +21,7 @@ use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::IndexEntry;
 use crate::index::consume_queue::placeholders::{Absence, resolve};
 use crate::log::{LogState, Sealed, seal, seal_copy};
-use crate::record::{MessageView, PADDING_BYTES};
+use crate::record::MessageView;
 
 /// Applies a change to the registry, durably.
 pub(crate) type SaveRegistry<'a> = dyn Fn(&dyn Fn(&mut Registry)) -> Result<()> + 'a;
@@ -72,15 +72,12 @@ fn seal_range(
     // Before and after the search, during which a directory may come or go.
     let may_be_offline = || !directories.registry().missing_with(base).is_empty();
     let was_offline = may_be_offline();
-    let mut file = unsealed_file(directories, base)?;
+    let file = unsealed_file(directories, base)?;
     if file.is_none() && (was_offline || may_be_offline()) {
         return Ok(false);
     }
     let ends = read_bridges(directories)?.into_iter().find(|table| from <= table.position);
     let durable = from..ends.as_ref().map_or(from, |table| table.start.max(from));
-    if file.is_none() && durable.end == base && ends.is_some() {
-        file = create_empty(directories, base)?;
-    }
     if let Some(mut found) = file {
         let segment = directories.segment(found.clone());
         if let Sealed::NeedsCopy(end) = seal_file(directories, &segment, durable, ends)? {
@@ -92,31 +89,12 @@ fn seal_range(
         }
         save(&|registry| registry.unsealed.retain(|other| other != range))?;
     } else if durable.end == base {
+        // The crash has probably come before the name of the file was durable.
         save(&|registry| registry.add_lost(slice::from_ref(range)))?;
     } else {
         return Ok(false);
     }
     Ok(true)
-}
-
-/// Creates the file of a segment whose name the crash has taken before it was durable. Returns
-/// `None` if it may have had a file after all, or if no directory has room.
-fn create_empty(directories: &Directories, base: Position) -> Result<Option<SegmentLocation>> {
-    let registry = directories.registry();
-    let mut abandoned = registry.doubtful.iter().chain(&registry.lost);
-    if abandoned.any(|range| range.contains(&base.get())) {
-        return Ok(None);
-    }
-    let drives = directories.drives();
-    for empty in drives.files_of(base)?.into_iter().filter(|found| found.len == 0) {
-        drives.remove_file(&directories.segment(empty))?;
-    }
-    directories.probe();
-    let Ok(segment) = directories.allocator().create_copy(base, PADDING_BYTES, &[]) else {
-        return Ok(None);
-    };
-    drives.link_durably(&segment)?;
-    unsealed_file(directories, base)
 }
 
 /// Returns the file of the segment at `base`, unless it is in a missing directory or in none.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::offsets::{Position, QueueOffset};
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
-use crate::engine::damage::is_bad_sector_of_index;
+use crate::engine::damage::{is_bad_sector_of_index, is_lasting_damage};
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
 use crate::index::consume_queue::is_hidden;
@@ -212,12 +212,13 @@ impl<'a> Finder<'a> {
         let start = reader.start().max(range.start);
         let start = start.min(end);
         let sources = self.engine.keys.sources(start..end, self.query.kind);
-        let skipped = self.engine.keys.skipped();
-        let skipped = skipped.start.max(start)..skipped.end.min(end);
-        if !skipped.is_empty() {
-            let later = self.engine.keys.sources(skipped.end..end, self.query.kind);
-            self.search(later, skipped.end)?;
-            self.search(vec![Source::Log(skipped)], start)?;
+        for skipped in ranges_without_keys(self.engine, self.goal).into_iter().rev() {
+            let skipped = skipped.start.max(start)..skipped.end.min(end);
+            if !skipped.is_empty() {
+                let later = self.engine.keys.sources(skipped.end..end, self.query.kind);
+                self.search(later, skipped.end)?;
+                self.search(vec![Source::Log(skipped)], start)?;
+            }
         }
         self.search(sources, start)
     }
@@ -382,6 +383,28 @@ impl<'a> Finder<'a> {
             _ => Err(error),
         }
     }
+}
+
+/// Returns the ranges that the key index has passed, and that may be readable now or later. They
+/// are ordered by their ends.
+fn ranges_without_keys(engine: &Engine, goal: Goal) -> Vec<Range<Position>> {
+    let offline = engine.keys.skipped();
+    let mut ranges = Vec::new();
+    for (start, end) in engine.log.damage.with_scrub(|scrub| scrub.without_keys.clone()) {
+        let is_passed = match goal {
+            Goal::Messages => is_lasting_damage(engine, start),
+            // No append may wait for a bad sector.
+            Goal::Ids => engine.log.damage.find(start).is_some(),
+        };
+        if !is_passed && !offline.contains(&start) {
+            ranges.push(start..end);
+        }
+    }
+    if !offline.is_empty() {
+        ranges.push(offline);
+        ranges.sort_by_key(|range| range.end);
+    }
+    ranges
 }
 
 /// Returns true if `hash` is the hash of one of the record's keys.

@@ -404,7 +404,11 @@ impl Survey {
         if built_with_gaps {
             require_directories(&self, "the queues lack messages that may be there")?;
         }
-        let from = bridge.as_ref().map(|bridge| bridge.from).or(restored);
+        let mut from = bridge.as_ref().map(|bridge| bridge.from).or(restored);
+        if from.is_none() && self.options.read_only && self.snapshot.segments().is_empty() {
+            // A writer continues there too.
+            from = self.end_of_lost(self.first_base());
+        }
         let from = from.unwrap_or_else(|| self.first_base());
         self.prepare_replay(from, is_restored, built_with_gaps)?;
         // The file may be older than the offset table, which only covers acknowledged records.

@@ -386,8 +386,10 @@ impl<'a> Merge<'a> {
     fn may_have_had(&mut self, filler: &Item) -> bool {
         let remains = self.invalid_bytes(filler).iter();
         let changed = remains.zip(&filler.bytes).filter(|(old, new)| old != new).count();
+        let file = self.current.as_ref();
+        let is_unreadable = file.is_some_and(|file| file.source.is_unreadable(&filler.positions));
         self.stretch.remains != Remains::Fillers
-            && changed <= filler.bytes.len() / 8
+            && (is_unreadable || changed <= filler.bytes.len() / 8)
             && filler.view().queue_offset().get() == 0
     }
 

@@ -17,6 +17,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, MAX_EXPECTED_GAP, MAX_GAP};
 use crate::log::{Ancestry, MIN_FILLER_BYTES, Purpose, filler};
 use crate::maintenance::heal::{Source, heal_ranges, needs};
+use crate::maintenance::loss::fill_lost_offsets;
 
 /// The usual length of the fillers of a long range.
 const FILLER_BYTES: u64 = 256 << 10;
@@ -166,7 +167,12 @@ impl<'a> Mirror<'a> {
             return Ok(());
         }
         let filled = without(&omitted, &gaps);
-        record_fillers(engine, &filled, describe(self.source, &filled)?)
+        record_fillers(engine, &filled, describe(self.source, &filled)?)?;
+        if !gaps.is_empty() && engine.log.gaps_are_lost() {
+            // An opening only does this if it has all disks.
+            fill_lost_offsets(engine);
+        }
+        Ok(())
     }
 
     /// Adds what earlier updates had to leave out, and replaces what is known to be damaged, as far

@@ -55,7 +55,7 @@ pub struct ReplaceArgs {
 
 /// Runs `spanlog disks replace`.
 pub fn run(args: &ReplaceArgs, target: Target, output: &mut Output) -> Outcome<()> {
-    let store = restore::open(target, output)?;
+    let store = restore::open(target, args.backup.as_deref(), output)?;
     let rows = store.disks()?;
     let old = find(&rows, &absolute(&args.old)?)?;
     let new = absolute(&args.new)?;

@@ -46,7 +46,7 @@ pub struct RestoreArgs {
 
 /// Runs `spanlog disks restore`. Fails if messages are still missing or damaged.
 pub fn run(args: &RestoreArgs, target: Target, output: &mut Output) -> Outcome<()> {
-    let store = open(target, output)?;
+    let store = open(target, Some(&args.backup), output)?;
     let restored = restore(&store, &args.backup, output)?;
     store.close()?;
     if output.is_json() {
@@ -58,12 +58,14 @@ pub fn run(args: &RestoreArgs, target: Target, output: &mut Output) -> Outcome<(
     check_complete(&restored)
 }
 
-/// Opens a store that may lack disks, and lets programs use it meanwhile.
-pub fn open(mut target: Target, output: &Output) -> Outcome<Store> {
+/// Opens a store that may lack disks, and lets programs use it meanwhile. Damage is only skipped
+/// if there is a `backup` to heal it.
+pub fn open(mut target: Target, backup: Option<&Path>, output: &Output) -> Outcome<Store> {
+    let may_skip = target.options.on_damage == OnDamage::Refuse && backup.is_some_and(Path::is_dir);
     target.options.allow_offline = true;
     target.options.shared = true;
     match target.clone().open_existing(output) {
-        Err(failure) if target.options.on_damage == OnDamage::Refuse && is_damage(&failure) => {
+        Err(failure) if may_skip && is_damage(&failure) => {
             log::warn!("a segment is damaged, so the store is opened with --on-damage skip");
             target.options.on_damage = OnDamage::Skip;
             // A program that joined would skip messages without having asked for that.

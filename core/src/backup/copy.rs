@@ -229,8 +229,13 @@ impl<'a> StoreCopy<'a> {
         Ok(())
     }
 
-    /// Reports that the copy lacks a range. It fails at its end, unless the options expect that.
     fn omit(&mut self, kind: ErrorKind, range: &Range<Position>) -> Result<()> {
+        self.report_omission(kind, range);
+        self.update.map_or(Ok(()), |update| update.mirror.omit(range))
+    }
+
+    /// Reports that the copy lacks a range. It fails at its end, unless the options expect that.
+    fn report_omission(&mut self, kind: ErrorKind, range: &Range<Position>) {
         let options = &self.source.options;
         let (state, is_expected) = match kind {
             ErrorKind::Offline => ("offline", options.allow_offline),
@@ -246,7 +251,6 @@ impl<'a> StoreCopy<'a> {
             }
             self.omission.get_or_insert(error.with_range(range.start.get()..range.end.get()));
         }
-        self.update.map_or(Ok(()), |update| update.mirror.omit(range))
     }
 
     /// Makes the records durable, and adds what they do not contain.
@@ -296,6 +300,12 @@ impl<'a> StoreCopy<'a> {
                 target.parking.forget()?;
             }
             healed?;
+            // An earlier update has left it out.
+            if let Some(range) =
+                update.mirror.awaited().first().filter(|range| range.start < self.start)
+            {
+                self.report_omission(ErrorKind::Offline, range);
+            }
         }
         self.is_done = true;
         self.omission.take().map_or(Ok(()), Err)
@@ -308,9 +318,13 @@ fn begin_update<'a>(
     target: &'a LocalStore,
     next: &Ancestry,
 ) -> Result<Update<'a>> {
-    let known = unchanged_copy(target).map(|known| (known.time_ms, known.omitted));
-    let (time_ms, omitted) = known.unwrap_or_default();
-    let begun = Ancestry { descent: Descent::Backup, time_ms, omitted, ..*next };
+    let mut begun =
+        Ancestry { descent: Descent::Backup, time_ms: None, omitted: Vec::new(), ..*next };
+    if let Some(known) = unchanged_copy(target) {
+        begun.time_ms = known.time_ms;
+        begun.omitted = known.omitted;
+        begun.is_remembered = known.is_remembered && known.source == next.source;
+    }
     let mirror = Mirror::begin(&target.engine, &source.engine, begun)?;
     // The source has fillers for these messages, which are copied like records.
     for loss in source.losses()?.iter().filter(|loss| loss.bytes == 0) {

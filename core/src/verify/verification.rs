@@ -1,5 +1,6 @@
 //! Verification: reads and compares all files of a store, in bounded steps.
 
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -503,7 +504,15 @@ impl Verification {
             let finding = Finding::new(kind, segment.path(), text);
             let finding = finding.with_bytes(from.since(segment.base())..segment.len_bytes());
             self.report.add(finding.with_range(from..segment.end()));
+            let is_denied = error
+                .io_error()
+                .is_some_and(|cause| cause.kind() == io::ErrorKind::PermissionDenied);
+            let saved = self.suspects.len();
             self.suspect(&(from..segment.end()), DamageCause::Unreadable);
+            if is_offline || is_denied {
+                // Reports trust the saved list, and neither of these shows damage.
+                self.suspects.truncate(saved);
+            }
         }
         self.report.add_unreadable(at..segment.end());
         self.scan.continue_at(segment.end());

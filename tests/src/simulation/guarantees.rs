@@ -251,7 +251,7 @@ impl World {
         let most = (most + view.redriven.len()) as u64 + moved;
         let lag = cursor.lag.messages;
         let is_right = (least..=most).contains(&lag);
-        ensure!(Jobs, is_right, "{lag} jobs are unfinished, expected {least} to {most}");
+        ensure!(Jobs, is_right, "expected {least} to {most} unfinished jobs: {cursor:?}");
         let parked = reader.delayed(Some(JOBS), usize::MAX)?.len() as u64;
         let expected = lag + parked..=lag + parked + unwritten;
         let is_complete = expected.contains(&(counts.ready + counts.running + counts.delayed));

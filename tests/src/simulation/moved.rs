@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use spanlog::Store;
 use spanlog::jobs::JobState;
 use spanlog::report::{CursorReport, JobReport};
+use spanlog::{ReadLimits, Store};
 
 use super::Guarantee::{Jobs, Space};
 use super::guarantees::{Checked, ensure};
@@ -55,13 +55,18 @@ fn is_open(world: &World, job: &Sent) -> bool {
 /// of its jobs of which only copies are left.
 pub fn check_moved(world: &mut World, cursor: &CursorReport) -> Checked<u64> {
     let has_gap = cursor.queues.iter().any(|queue| queue.acknowledged < queue.bounds.min);
-    let mut moved =
-        if has_gap || world.model.is_copy { unfinished(&open_reader(world)?)? } else { Vec::new() };
-    moved.retain(|job| {
-        let queue = cursor.queues.iter().find(|queue| queue.queue == job.queue);
-        let bounds = queue.map(|queue| queue.bounds).unwrap_or_default();
-        job.queue_offset.is_some_and(|offset| !(bounds.min..bounds.max).contains(&offset))
-    });
+    let mut moved = Vec::new();
+    if has_gap || world.model.is_copy || world.model.has_lost_records {
+        let reader = open_reader(world)?;
+        for job in unfinished(&reader)? {
+            let offset = job.queue_offset.expect("these jobs were in a queue");
+            let original =
+                reader.read(JOBS, job.queue, offset, ReadLimits::new().max_messages(1))?;
+            if original.get(0).is_none_or(|stored| stored.queue_offset() != offset) {
+                moved.push(job);
+            }
+        }
+    }
     let mut found = BTreeSet::new();
     for job in &moved {
         let number = number(job);

@@ -1,6 +1,6 @@
 //! Keeps the list of lost ranges and their messages in agreement with the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -139,7 +139,8 @@ impl<'a> LossList<'a> {
 }
 
 /// Lists the messages as lost whose place fillers have taken in the ordered ranges `filled`.
-/// `known` are some of them, which the queues cannot tell from those of an expired gap beside them.
+/// `known` is empty, or has what another store knows about each range. The queues cannot tell those
+/// messages from the ones of an expired gap beside them.
 pub fn record_fillers(
     engine: &Engine,
     filled: &[Range<Position>],
@@ -148,7 +149,7 @@ pub fn record_fillers(
     let mut list = LossList::lock(engine);
     let mut ranges = list.ranges(&lost_gaps(engine))?.to_vec();
     let mut claimed = OffsetSet::default();
-    for mut range in known {
+    for mut range in known.clone() {
         claimed.claim(&mut range);
     }
     let expired = engine.directories.registry().expired_positions();
@@ -157,7 +158,13 @@ pub fn record_fillers(
             claimed.claim(range);
         }
     }
-    for range in describe(engine, filled)? {
+    let mut described = describe(engine, filled)?;
+    for (range, known) in described.iter_mut().zip(known) {
+        // A queue does not show what is missing before its first entry.
+        let names: BTreeSet<_> = range.runs.iter().map(|(name, _)| Arc::clone(name)).collect();
+        range.runs.extend(known.runs.into_iter().filter(|(name, _)| !names.contains(name)));
+    }
+    for range in described {
         ranges.push(MissingRange { bytes: 0, ..range });
     }
     list.known.ranges = Some(Arc::new(ranges));

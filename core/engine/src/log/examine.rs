@@ -159,11 +159,17 @@ pub(crate) fn read_until_invalid(
     let mut examiner = Examiner::new(sectors, part);
     let base = examiner.base;
     let Range { start: mut at, end } = examiner.part;
+    let mut retried = None;
     while at < end && !examiner.has_padding(at)? {
         let size = examiner.size_at(at)?;
         let needed = at..end.min(at + size.unwrap_or(SIZE_PREFIX_BYTES));
         if !examiner.is_readable(needed.clone())? {
             let next = examiner.first_boundary(at + 1..end)?;
+            // Sound sectors fail together with a bad one that is read ahead.
+            if retried.replace(at) != Some(at) && !examiner.sectors.retry(0)?.is_empty() {
+                examiner.buffered = 0..0;
+                continue;
+            }
             return Ok(Passage::Unreadable(base + at, next.map(|next| base + next)));
         }
         let Some(view) = examiner.record(needed)? else { return Ok(Passage::Readable(base + at)) };

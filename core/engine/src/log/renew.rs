@@ -47,8 +47,16 @@ pub(crate) fn renew_segment(
     }
     let dir = segment.path().parent().expect("a segment file is in a directory");
     let new = create_segment_file(disk, dir, len, used_bytes(old.as_ref())?, len)?;
+    let mut data_end = 0;
     for chunk in written_chunks(old.as_ref(), 0)? {
-        new.write_at(chunk.start, &sectors.read(chunk.clone())?)?;
+        let bytes = sectors.read(chunk.clone())?;
+        if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
+            data_end = chunk.start + last as u64 + 1;
+        }
+        new.write_at(chunk.start, &bytes)?;
+    }
+    for (at, bytes) in sectors.retry(data_end)? {
+        new.write_at(at, &bytes)?;
     }
     let mut examiner = Examiner::new(sectors.clone(), base..segment.end());
     let (_, found) = examiner.run(&(base..segment.end()), &mut |_| {})?;

@@ -17,7 +17,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, MAX_EXPECTED_GAP, MAX_GAP};
 use crate::log::{Ancestry, MIN_FILLER_BYTES, Purpose, filler};
 use crate::maintenance::heal::{Source, heal_ranges, needs};
-use crate::maintenance::loss::fill_lost_offsets;
+use crate::maintenance::loss::{fill_lost_offsets, offline_positions};
 
 /// The usual length of the fillers of a long range.
 const FILLER_BYTES: u64 = 256 << 10;
@@ -173,6 +173,13 @@ impl<'a> Mirror<'a> {
             fill_lost_offsets(engine);
         }
         Ok(())
+    }
+
+    /// Returns the ranges that the backup lacks, and that are offline in the source.
+    #[must_use]
+    pub fn awaited(self) -> Vec<Range<Position>> {
+        let lacking = needs(self.engine);
+        without(&lacking, &without(&lacking, &offline_positions(self.source)))
     }
 
     /// Adds what earlier updates had to leave out, and replaces what is known to be damaged, as far

@@ -28,7 +28,12 @@ pub(super) struct Outage {
 impl Outage {
     pub(super) fn of(engine: &Engine) -> Self {
         let mut offline = offline_positions(engine);
-        for DamagedRange { positions, .. } in engine.log().damage().ranges() {
+        // Reads cannot tell lost segments from offline ones while there are both.
+        let log = engine.log();
+        let positions = log.start()..log.appended();
+        let gaps = log.snapshot().gaps_in(positions).into_iter();
+        offline.extend(gaps.filter(|gap| log.reader().lost_range(gap.start).is_none()));
+        for DamagedRange { positions, .. } in log.damage().ranges() {
             if !is_lasting_damage(engine, positions.start) {
                 offline.push(positions);
             }

@@ -106,7 +106,7 @@ impl LocalStore {
 
     /// Returns the losses as of the last probe. Retention may delete files of the queues meanwhile.
     pub(super) fn known_losses(&self) -> Result<Vec<Loss>> {
-        retry_reading(|| report_losses(&self.engine))
+        retry_reading(|| report_losses(&self.engine).inspect_err(|_| drop(self.refresh())))
     }
 
     pub(crate) fn inspect(&self) -> Result<Inspection> {

@@ -312,6 +312,7 @@ fn remainder(engine: &Engine, range: MissingRange) -> Result<Option<MissingRange
         };
         if let Some(queue) = engine.queues.find(&name.0, name.1) {
             let end = QueueOffset::new(offsets.end);
+            let mut restored = None;
             queue.visit(QueueOffset::new(at), end, &mut |offset, entry| {
                 if let Some(entry) = entry
                     && !entry.is_filler()
@@ -319,8 +320,16 @@ fn remainder(engine: &Engine, range: MissingRange) -> Result<Option<MissingRange
                     add(at..offset.get(), from..entry.position);
                     at = offset.get() + 1;
                     from = entry.end();
+                    restored.get_or_insert((offset, entry.position));
                 }
             })?;
+            // A crash may have come between a restored entry and the checkpoint with its bounds.
+            if let Some((offset, position)) = restored
+                && offset < queue.entry_bounds().min
+                && engine.log.snapshot().file_at(position).is_some()
+            {
+                queue.lower_min(offset.get());
+            }
         }
         add(at..offsets.end, from..range.positions.end);
     }

@@ -81,6 +81,9 @@ impl<'a> Mirror<'a> {
         })?;
         log.continue_after(disk.as_ref(), &gap)?;
         losses.count_change();
+        // An offset table without a last record has the queues rebuilt.
+        let base = Position::new(gap.end.get() - directories.segment_len());
+        self.engine.indexer.restore_last(Position::ZERO, (base, 0));
         log.raw().open_segment()
     }
 

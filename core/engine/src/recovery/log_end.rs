@@ -96,8 +96,10 @@ impl Survey {
         if !was_closed_here && (built_with_gaps || !ends_in_active_segment(self, report)) {
             return false;
         }
+        // That segment is empty if a gap ends there.
+        let has_last_segment = was_closed_here && self.snapshot.file_at(report.end).is_some();
         if let Some(gap) = report.offline.last()
-            && gap.end >= report.end
+            && (gap.end > report.end || gap.end == report.end && !has_last_segment)
             && !self.directories.registry().bridged.iter().any(|range| range.end == gap.end.get())
             && !self.snapshot.prefixes().iter().any(|prefix| prefix.range.end == gap.end)
         {

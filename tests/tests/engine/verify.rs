@@ -471,8 +471,8 @@ fn two_different_files_of_one_segment_are_named_and_not_repairable() {
     let disk = Arc::new(closed());
     let original = Path::new("/d0/00000000000000000000");
     let copy = Path::new("/d1/00000000000000000000");
-    disk.write(copy, &disk.read(original).unwrap().unwrap());
-    disk.flip(copy, 100, 0x10).unwrap();
+    // Its messages have other unique ids.
+    disk.write(copy, &closed().read(original).unwrap().unwrap());
     let verification = verify(&disk).unwrap();
     let findings = verification.findings();
     let finding = findings.iter().find(|finding| finding.is_damage).unwrap();

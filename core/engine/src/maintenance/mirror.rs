@@ -171,8 +171,8 @@ impl<'a> Mirror<'a> {
         }
         let filled = without(&omitted, &gaps);
         record_fillers(engine, &filled, describe(self.source, &filled)?)?;
-        if !gaps.is_empty() && engine.log.gaps_are_lost() {
-            // An opening only does this if it has all disks.
+        if !gaps.is_empty() && engine.log.gaps_are_lost() && self.source.log.lineage.is_backup() {
+            // An opening of the restored store only does this if it has all disks.
             fill_lost_offsets(engine);
         }
         Ok(())

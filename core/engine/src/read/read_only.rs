@@ -155,7 +155,11 @@ impl ReadOnlyView {
         let mut seen = self.seen.lock();
         let before = self.extent();
         let mut has_hidden = self.load_hidden(&mut seen)?;
-        retry_reading(|| self.follow_losses(&mut seen))?;
+        if retry_reading(|| self.follow_losses(&mut seen)).is_err() {
+            // Retention may have deleted a loss, with the files of its index entries.
+            retry_reading(|| self.catch_up(&mut seen))?;
+            self.follow_losses(&mut seen)?;
+        }
         let registry_file = stamp(&self.engine, &registry_path(&self.engine.root))?;
         if seen.registry_file != registry_file || seen.awaits_bridge {
             retry_reading(|| self.follow_bridge(&mut seen))?;

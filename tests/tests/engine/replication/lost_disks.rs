@@ -359,6 +359,8 @@ fn heals_overwritten_checksum(garbage: &[u8]) -> bool {
     let end = try_append(&leader.store, 1).unwrap().position.get();
     wait_for_copy(&follower.store, &leader.store);
     let path = &follower.store.segments().unwrap()[0].path;
+    // Keys that are read from the garbage would contradict the copy of the leader.
+    follower.store.wait_keys_indexed().unwrap();
     follower.machine.disk.corrupt(path, end - 24, garbage).unwrap();
     follower.store.scrub().unwrap();
     follower.wait_until_healed();

@@ -136,6 +136,13 @@ impl Fault {
             }
             Self::UnmountedDisk => {
                 let is_separate = world.has_many_disks && mount != world.root;
+                if world.conditions.unmounted.take().is_some_and(|earlier| earlier != mount)
+                    && !world.owner().recovery().offline.is_empty()
+                {
+                    // Only a probe takes a disk back that the opening has missed.
+                    world.apply_conditions();
+                    drop(world.owner().disks());
+                }
                 world.conditions.unmounted = is_separate.then_some(mount);
             }
             Self::ReadOnlyDisk => world.mem.set_read_only(&mount, true),

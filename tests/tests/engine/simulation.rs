@@ -17,13 +17,18 @@ const FIXED_SEEDS: u64 = 300;
 /// Further seeds of every run. Each has a pair of an operation and a fault that those lack.
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
+/// Further seeds of every run. Each has found a fault that no other test shows.
+const MENDED_SEEDS: [u64; 13] =
+    [320, 547, 549, 1042, 1048, 2351, 2431, 2827, 4144, 4389, 4743, 4898, 5042];
+
 /// Maximum number of seeds until the checks must detect a silent fault.
 const MAX_SEEDS: u64 = 3000;
 
 /// One test, because only all seeds together cover all pairs of operations and faults.
 #[test]
 fn all_guarantees_hold_for_all_operations_and_faults() {
-    let summary = Summary::of(seeds(FIXED_SEEDS).chain(RARE_SEEDS), |seed| simulate(seed, None));
+    let all = seeds(FIXED_SEEDS).chain(RARE_SEEDS).chain(MENDED_SEEDS);
+    let summary = Summary::of(all, |seed| simulate(seed, None));
     println!("{}", summary.coverage);
     assert!(summary.violations.is_empty(), "{summary}");
     if summary.count >= FIXED_SEEDS {

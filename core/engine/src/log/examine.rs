@@ -287,20 +287,21 @@ impl Examiner {
             }
             let size = self.size_at(at)?;
             if let Some(size) = size
+                && let precedes_text = self.precedes_text(at..at + size)?
                 && self.is_readable(at..at + size)?
                 && let Some(view) = self.record(at..at + size)?
             {
                 let record = view.position()..view.position() + size;
-                let is_contradicted = !view.has_record_checksum()
-                    && witness.as_ref().is_some_and(|witness| witness.contradicts(&view));
-                if !is_contradicted && positions.contains(&record.start) {
+                let is_doubtful = !view.has_record_checksum()
+                    // The text that has destroyed the next record may have erased a checksum too.
+                    && (precedes_text && view.has_open_end()
+                        || witness.as_ref().is_some_and(|witness| witness.contradicts(&view)));
+                if is_doubtful {
+                    found.push(DamagedRange { positions: record, cause: DamageCause::Corrupt });
+                } else if positions.contains(&record.start) {
                     visit(&view);
                 }
                 at += size;
-                // The bytes that have destroyed the next record may have erased a checksum too.
-                if is_contradicted || view.has_open_end() && self.is_overwritten(at)? {
-                    found.push(DamagedRange { positions: record, cause: DamageCause::Corrupt });
-                }
                 continue;
             }
             let next = self.first_boundary(at + 1..self.part.end)?.unwrap_or(self.part.end);
@@ -352,13 +353,11 @@ impl Examiner {
         Ok(None)
     }
 
-    /// Returns true if there is text where a size and a magic number should be.
-    fn is_overwritten(&mut self, at: u64) -> Result<bool> {
-        if at + PADDING_BYTES > self.part.end {
-            return Ok(false);
-        }
-        let start = self.bytes(at..at + PADDING_BYTES)?;
-        Ok(start.is_ascii() && !start.contains(&0))
+    /// Returns true if text follows a `record`, instead of a size and a magic number.
+    fn precedes_text(&mut self, record: Range<u64>) -> Result<bool> {
+        let bytes = self.bytes(record.start..record.end + PADDING_BYTES)?;
+        let next = &bytes[(record.end - record.start) as usize..];
+        Ok(next.len() as u64 == PADDING_BYTES && next.is_ascii() && !next.contains(&0))
     }
 
     fn has_padding(&mut self, at: u64) -> Result<bool> {

@@ -250,3 +250,19 @@ fn a_dead_letter_after_an_offline_one_is_sent_back() {
     assert_eq!(store.redrive("jobs", "workers", None).unwrap(), 2);
     assert_eq!(store.job_counts("jobs", "workers").unwrap().dead, 0);
 }
+
+/// Nothing else shows which offsets the offline records have.
+#[test]
+fn no_offset_is_reused_without_a_disk_the_queues_and_the_offset_table() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    store.append(&Message::new("early", 0, b"")).unwrap();
+    let first = roll(&store);
+    store.close().unwrap();
+    machine.mem.lose("/store/consumequeue".as_ref());
+    machine.mem.lose("/store/.spanlog/queues".as_ref());
+    machine.set_unmounted(Some(&first));
+    let store = machine.open(options().allow_offline(true));
+    let error = store.append(&Message::new("early", 0, b"")).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Offline);
+}

@@ -96,6 +96,10 @@ impl Survey {
         if !was_closed_here && (built_with_gaps || !ends_in_active_segment(self, report)) {
             return false;
         }
+        let table = self.offset_table.as_ref();
+        if built_with_gaps && table.is_none_or(|table| table.position < report.end) {
+            return false;
+        }
         // That segment is empty if a gap ends there.
         let has_last_segment = was_closed_here && self.snapshot.file_at(report.end).is_some();
         if let Some(gap) = report.offline.last()

@@ -175,7 +175,8 @@ fn times_around(
         return (from_ms, Some(to_ms));
     }
     match last {
-        Some((at, last_ms)) if positions.contains(&at) => (from_ms, Some(last_ms)),
+        // A backup that begins with a gap knows no time.
+        Some((at, last_ms @ 1..)) if positions.contains(&at) => (from_ms, Some(last_ms)),
         _ => (from_ms, None),
     }
 }

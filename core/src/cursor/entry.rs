@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use spanlog_engine::Engine;
+use spanlog_engine::base::ranges::joined;
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::condition::{TopicQueues, WaitCondition, WaitTarget};
@@ -17,7 +18,7 @@ use crate::cursor::pages::{
     Part, encode_changes, encode_moved, reduce_detail, saved_parts, set_unsaved,
 };
 use crate::cursor::progress::Detail;
-use crate::cursor::state::{CursorState, encode_settings, join};
+use crate::cursor::state::{CursorState, encode_settings};
 use crate::cursor::tally::Tally;
 use crate::cursor::time::CursorTime;
 use crate::cursor::view::CursorView;
@@ -162,7 +163,7 @@ impl Entry {
             return Ok(());
         }
         state.sent_letters.push(offsets);
-        join(&mut state.sent_letters);
+        state.sent_letters = joined(std::mem::take(&mut state.sent_letters));
         self.save_letters(state)
     }
 

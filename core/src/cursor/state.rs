@@ -116,18 +116,6 @@ impl CursorState {
     }
 }
 
-/// Sorts ranges, and joins those that touch.
-pub fn join(ranges: &mut Vec<Range<u64>>) {
-    ranges.sort_by_key(|offsets| offsets.start);
-    ranges.dedup_by(|later, earlier| {
-        let is_joined = later.start <= earlier.end;
-        if is_joined {
-            earlier.end = earlier.end.max(later.end);
-        }
-        is_joined
-    });
-}
-
 /// Encodes the settings. They need no envelope, because the journal has checksums and a version.
 #[must_use]
 pub fn encode_settings(state: &CursorState) -> Vec<u8> {

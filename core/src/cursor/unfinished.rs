@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog_engine::Engine;
+use spanlog_engine::base::ranges::joined;
 use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::{ConsumeQueue, sum_bytes};
@@ -18,7 +19,7 @@ use crate::cursor::entry::{Entries, Entry};
 use crate::cursor::moved::{Piece, copies, missing_records};
 use crate::cursor::name::{dead_letter_topic, is_dead_letter_topic};
 use crate::cursor::progress::Progress;
-use crate::cursor::state::{CursorState, join};
+use crate::cursor::state::CursorState;
 use crate::cursor::view::sum_of_restored;
 
 /// The cursors that existed at one time. Measuring them keeps nobody from opening another one.
@@ -180,8 +181,8 @@ impl<'a> Unfinished<'a> {
         }
         jobs.pending.retain(|offset| *offset < jobs.from);
         // Cursors share copies.
-        join(&mut jobs.copies);
-        join(&mut skipped);
+        jobs.copies = joined(jobs.copies);
+        skipped = joined(skipped);
         for offsets in &mut skipped {
             offsets.end = offsets.end.min(jobs.from);
         }

@@ -8,11 +8,11 @@ use std::slice;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::ranges::joined;
 use spanlog_engine::engine::bridges::bridged_end;
 use spanlog_engine::engine::damage::is_lasting_damage;
 use spanlog_engine::error::Result;
 use spanlog_engine::log::DamagedRange;
-use spanlog_engine::maintenance::heal::joined;
 use spanlog_engine::maintenance::loss::offline_positions;
 
 use crate::delay::replay::lanes;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::ranges::joined;
 use spanlog_engine::base::sync::{Condvar, Mutex, MutexGuard, wait_while};
 use spanlog_engine::disk::{Deadline, is_out_of_resources};
 use spanlog_engine::engine::append::log_changes;
@@ -13,7 +14,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{REPLICATION, private_dir};
 use spanlog_engine::log::{Log, LogState, Pace};
 use spanlog_engine::maintenance::cleaner::Cleaner;
-use spanlog_engine::maintenance::heal::{joined, needs};
+use spanlog_engine::maintenance::heal::needs;
 use spanlog_engine::maintenance::scrub::request_scrub;
 use spanlog_engine::options::millis;
 

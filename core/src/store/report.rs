@@ -106,7 +106,15 @@ impl LocalStore {
 
     /// Returns the losses as of the last probe. Retention may delete files of the queues meanwhile.
     pub(super) fn known_losses(&self) -> Result<Vec<Loss>> {
-        retry_reading(|| report_losses(&self.engine).inspect_err(|_| drop(self.refresh())))
+        let engine = &self.engine;
+        // The queues tell the messages, and no thread would add the latest ones to them.
+        if !engine.options().background
+            && engine.directories().drives().root_failure().is_none()
+            && !offline_positions(engine).is_empty()
+        {
+            engine.index_if_possible();
+        }
+        retry_reading(|| report_losses(engine).inspect_err(|_| drop(self.refresh())))
     }
 
     pub(crate) fn inspect(&self) -> Result<Inspection> {

@@ -15,7 +15,7 @@ use spanlog_engine::directory::{
     check_ownership, claim_links, is_given, lock_directories, set_aside, split_lists,
 };
 use spanlog_engine::disk::{Clock, Lock};
-use spanlog_engine::engine::losses::record_fillers;
+use spanlog_engine::engine::losses::announce_fillers;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
 use spanlog_engine::log::{can_fill, fill, resize, save_bytes, save_file};
@@ -322,15 +322,6 @@ impl RepairPlan {
         if self.actions.iter().any(|action| matches!(action, RepairAction::RepairJournal { .. })) {
             store.local()?.journal.give_up_lost_changes()?;
         }
-        let mut padded = Vec::new();
-        for action in &self.actions {
-            if let RepairAction::Pad { range, .. } = action {
-                padded.push(range.clone());
-            }
-        }
-        if !padded.is_empty() {
-            record_fillers(&store.local()?.engine, &padded, Vec::new())?;
-        }
         saved.extend(store.recovery().salvaged_path.clone());
         store.close()?;
         Ok(saved)
@@ -385,6 +376,7 @@ impl RepairPlan {
             RepairAction::TruncateTail { range, .. } => saved.push(self.save(range)?),
             RepairAction::Pad { range, .. } => {
                 saved.push(self.save(range)?);
+                announce_fillers(disk, &self.survey.root, range.clone())?;
                 for (segment, part) in self.survey.snapshot.files_in(range) {
                     fill(disk, &segment, part, self.last_ms)?;
                 }

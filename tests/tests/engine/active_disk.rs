@@ -534,12 +534,15 @@ fn durable_appends_leave_a_device_that_has_stopped() {
 /// Seed 536. The marker of the prefix had the time of that clock, and dated the previous segment.
 #[test]
 fn a_prefix_does_not_age_earlier_segments_if_the_clock_was_set_back() {
-    for dies_while_open in [false, true] {
+    for (dies_while_open, is_indexed) in [(false, true), (true, true), (true, false)] {
         let (machine, store) = running(options());
+        machine.clock.advance(3_600_000);
         let first = Message::new("ids", 0, b"").id("first");
         store.append(&first).unwrap();
         append(&store, OLD..OLD + 20);
-        store.wait_indexed().unwrap();
+        if is_indexed {
+            store.wait_indexed().unwrap();
+        }
         let now_ms = machine.clock.now_ms();
         machine.clock.set(1000);
         store.append_durable(&Message::new("early", 0, b"")).unwrap();

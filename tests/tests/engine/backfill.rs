@@ -293,6 +293,7 @@ fn a_bad_sector_costs_only_its_messages_and_only_while_it_is_bad() {
         } else {
             machine.end_faults();
             machine.probe_after(&store, 60_000);
+            store.run(Task::Scrub).unwrap();
         }
         assert_eq!(finish_jobs(&workers), (touched, 0));
         assert_eq!(finish_jobs(&ledger).1, 0);
@@ -327,11 +328,13 @@ fn corrupt_records_get_their_entries_in_any_order_and_across_crashes() {
                 machine.clock.advance(60_000);
                 machine.disk.fail_from(rng.u64(1..150));
                 drop(store.run(Task::Probe));
+                drop(store.run(Task::Scrub));
                 machine.mem = Arc::new(machine.mem.crash(&mut || rng.bool()));
                 machine.disk = Arc::new(FaultDisk::new(machine.mem.clone()));
                 store = machine.open(options().segment_size(16_384).adopt(true));
             }
             machine.probe_after(&store, 60_000);
+            store.run(Task::Scrub).unwrap();
         }
         check(&store, 0..OLD);
         store.close().unwrap();
@@ -371,6 +374,7 @@ fn a_repair_or_retention_ends_a_skipped_range() {
             trim_all(&store);
         }
         machine.probe_after(&store, 1000);
+        store.run(Task::Scrub).unwrap();
         assert!(survivors(&store).errors.is_empty());
         store.hand_over().unwrap();
     }

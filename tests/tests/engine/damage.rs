@@ -110,7 +110,11 @@ impl Subject {
 
     /// Lets everything expire, and returns true if the damaged segment is deleted.
     fn expires(&self) -> bool {
-        self.probe_after(1000 * HOUR_MS);
+        self.expires_after(1000 * HOUR_MS)
+    }
+
+    fn expires_after(&self, time_ms: i64) -> bool {
+        self.probe_after(time_ms);
         self.store.clean(None).unwrap();
         self.store.watermarks().unwrap().start.get() > SEGMENT_BYTES
     }
@@ -383,6 +387,8 @@ fn consume(cursor: &Cursor) -> spanlog::Result<(Vec<u64>, Vec<u64>)> {
 #[test]
 fn an_unordered_cursor_passes_a_bad_sector_and_gets_its_jobs_when_it_recovers() {
     let mut subject = Subject::new();
+    // All messages have expired before the sector fails.
+    subject.probe_after(1000 * HOUR_MS);
     let touched = subject.spoil_sector(3);
     let others = (0..COUNT).filter(|offset| !touched.contains(offset)).collect();
     assert_eq!(consume(&subject.cursor(CursorOptions::new())).unwrap(), (others, touched.clone()));
@@ -390,7 +396,7 @@ fn an_unordered_cursor_passes_a_bad_sector_and_gets_its_jobs_when_it_recovers() 
     subject.store = subject.machine.open(options());
     let cursor = subject.cursor(CursorOptions::new());
     assert_eq!(consume(&cursor).unwrap(), (vec![], vec![]));
-    assert!(!subject.expires());
+    assert!(!subject.expires_after(HOUR_MS / 2));
     subject.machine.end_faults();
     subject.probe_after(HOUR_MS);
     assert_eq!(consume(&cursor).unwrap(), (touched, vec![]));
@@ -433,6 +439,43 @@ fn retention_continues_beside_a_job_in_a_bad_sector() {
     subject.probe_after(HOUR_MS / 2);
     assert!(subject.store.clean(None).unwrap().is_empty());
     assert!(subject.expires());
+}
+
+/// Otherwise the store of a program that never runs for an hour would fill up.
+#[test]
+fn the_hour_of_a_bad_sector_continues_after_an_opening() {
+    let mut subject = Subject::new();
+    subject.probe_after(1000 * HOUR_MS);
+    subject.spoil_sector(3);
+    consume(&subject.cursor(CursorOptions::new())).unwrap();
+    for is_given_up in [false, false, true] {
+        subject.store.close().unwrap();
+        subject.store = subject.machine.open(options());
+        assert_eq!(subject.expires_after(HOUR_MS * 2 / 5), is_given_up);
+    }
+}
+
+#[test]
+fn a_running_writer_keeps_and_reports_the_damage_that_a_verification_has_noted() {
+    for saves_first in [false, true] {
+        let subject = Subject::new();
+        let Subject { machine, store, .. } = &subject;
+        subject.probe_after(0);
+        subject.flip(100);
+        let clock = Arc::clone(&machine.clock);
+        let mut check = Verification::on(machine.mem.clone(), clock, ROOT, &options()).unwrap();
+        check.run().unwrap();
+        check.note_damage();
+        let mut expected = Vec::new();
+        if saves_first {
+            expected = subject.spoil_sector(1);
+            let first = QueueOffset::new(expected[0]);
+            store.read(TOPIC, 0, first, ReadLimits::new().max_messages(1)).unwrap_err();
+            subject.probe_after(0);
+        }
+        expected.push(20);
+        assert_eq!(subject.listed(store), expected);
+    }
 }
 
 #[test]

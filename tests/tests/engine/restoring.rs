@@ -239,6 +239,31 @@ fn a_message_that_a_repair_has_removed_is_lost_until_it_is_restored() {
 }
 
 #[test]
+fn a_message_is_restored_although_its_repair_was_interrupted() {
+    let (original, store, positions) = backed_up();
+    let place = locate(&store, positions[20]);
+    store.close().unwrap();
+    flip(&original, &place);
+    for nth in (1..).step_by(5) {
+        let disk = Arc::new(original.kill());
+        let faulty = Arc::new(FaultDisk::new(disk.clone()));
+        let mut check = Verification::on(faulty.clone(), fixed_clock(), ROOT, &options()).unwrap();
+        check.run().unwrap();
+        faulty.fail_from(nth);
+        if RepairPlan::of(&check).unwrap().apply().is_ok() {
+            break;
+        }
+        let disk = Arc::new(disk.crash(&mut || nth % 2 == 0));
+        repair(&disk, ROOT);
+        let store = open(&disk, options()).unwrap();
+        let counts: Vec<_> = store.losses().unwrap().iter().map(|loss| loss.messages).collect();
+        assert_eq!(counts, [1], "operation {nth}");
+        store.restore(BACKUP).unwrap();
+        assert_eq!(readable(&store, TOPIC), COUNT, "operation {nth}");
+    }
+}
+
+#[test]
 fn an_update_completes_a_repaired_backup() {
     for is_removed in [false, true] {
         let (disk, store, positions) = backed_up();

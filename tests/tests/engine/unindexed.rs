@@ -85,6 +85,13 @@ fn the_messages_before_a_dead_disk_are_readable() {
 }
 
 #[test]
+fn the_report_of_a_dead_disk_counts_its_unindexed_messages() {
+    let stuck = Stuck::on(with_pending(100));
+    let losses = stuck.store.losses().unwrap();
+    assert_eq!((losses[0].is_offline, losses[0].messages), (true, 2));
+}
+
+#[test]
 fn calls_succeed_if_their_answers_do_not_depend_on_the_unindexed_messages() {
     let stuck = Stuck::new();
     let store = &stuck.store;

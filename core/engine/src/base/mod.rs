@@ -8,6 +8,7 @@ pub mod crc;
 pub mod hash;
 pub mod notifier;
 pub mod offsets;
+pub mod ranges;
 pub mod report;
 pub mod sync;
 pub mod waiting;

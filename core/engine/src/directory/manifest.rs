@@ -321,3 +321,29 @@ fn read_selected(
         _ => Ok(found),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A manifest that cannot be decoded is ignored, so no other test notices a change.
+    #[test]
+    fn the_encoding_is_pinned() {
+        let manifest = Manifest {
+            registry: "r".to_owned(),
+            policy: "p".to_owned(),
+            ends: vec![9],
+            voids_ceilings: true,
+            start: Position::new(2),
+            logged: Logged {
+                checkpoint: Position::new(3)..Position::new(4),
+                changes: 5,
+                has_own_records: false,
+                closed: (Position::new(6), 7),
+            },
+        };
+        let bytes = manifest.encode(8);
+        let body = [8, 1, b'r', 1, b'p', 1, 9, 1, 2, 3, 4, 5, 0, 6, 14];
+        assert_eq!(bytes[10..bytes.len() - 4], body);
+    }
+}

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::base::crc::checksum;
 use crate::base::offsets::Position;
+use crate::base::ranges::joined;
 use crate::directory::retention::Directory;
 use crate::error::{Error, ErrorKind, Result};
 use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
@@ -90,13 +91,7 @@ impl Registry {
 
     /// Adds lost ranges. The result is in order, and no two ranges touch.
     pub(crate) fn add_lost(&mut self, lost: &[Range<u64>]) {
-        self.lost.extend_from_slice(lost);
-        self.lost.sort_by_key(|range| range.start);
-        self.lost.dedup_by(|next, range| {
-            let touches = next.start <= range.end;
-            range.end = if touches { range.end.max(next.end) } else { range.end };
-            touches
-        });
+        self.lost = joined([&self.lost, lost].concat());
         self.unsealed.retain(|range| !is_lost(&self.lost, range));
     }
 

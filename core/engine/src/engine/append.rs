@@ -201,6 +201,9 @@ impl Engine {
                 Err(error) => appender = appender.leave_disk(error)?,
             }
         };
+        if store_ms > self.log.high_ms.load(Ordering::Relaxed) {
+            self.log.high_ms.store(store_ms, Ordering::Relaxed);
+        }
         let position = Position::new(position);
         queue.advance(if takes_offset { messages.len() as u64 } else { 0 });
         if first.topic == DELAY_TOPIC {

@@ -10,6 +10,7 @@ use crate::engine::Engine;
 use crate::engine::entries::review_entries;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{DAMAGE, is_unreadable, private_dir, should_rebuild};
+use crate::index::consume_queue::backfill;
 use crate::log::{
     DamageCause, DamageList, Damaged, DamagedRange, Effort, LogState, confirm_damage, examine_with,
     is_damage_at,
@@ -20,18 +21,19 @@ const REVIEW_MS: i64 = 500;
 
 /// Examines the suspects and the ranges that are due, and forgets those that the log no longer has.
 pub fn review_damage(engine: &Engine) {
+    reload_damage(engine);
     let has_scrub_thread = engine.options.background && !engine.options.read_only;
     review(engine, if has_scrub_thread { Effort::Brief } else { Effort::Patient });
 }
 
-/// Like [`review_damage`], but always leaves the long examinations to the scrub.
+/// Like [`review_damage`], but reads the file only once, and leaves long examinations to the scrub.
 pub(crate) fn review_briefly(engine: &Engine) {
+    load_damage(engine);
     review(engine, Effort::Brief);
 }
 
 fn review(engine: &Engine, effort: Effort) {
     let log = &engine.log;
-    load_damage(engine);
     let start_ms = engine.clock.steady_ms();
     while engine.clock.steady_ms() - start_ms < REVIEW_MS
         && let Some(positions) = log.damage.next_due(start_ms)
@@ -64,7 +66,13 @@ pub(crate) fn examine_due(engine: &Engine, positions: &Range<Position>, effort: 
         }
         Err(error) => log::debug!("cannot examine the records at {}: {error}", positions.start),
     }
-    log.damage.postpone(positions, engine.clock.steady_ms(), took_ms);
+    log.damage.postpone(positions, &engine.clock, took_ms);
+}
+
+/// Returns true if an index has skipped damaged records. The scrub adds them once they recover.
+pub(crate) fn has_unindexed_damage(engine: &Engine) -> bool {
+    !backfill::skipped(&engine.queues).is_empty()
+        || engine.log.damage.with_scrub(|scrub| !scrub.without_keys.is_empty())
 }
 
 /// Returns true if `position` is damaged, and is not expected to become readable by itself.
@@ -109,7 +117,7 @@ pub fn load_damage(engine: &Engine) {
 }
 
 /// Reads the file again, to which [`note_damage`] may have added ranges.
-pub(crate) fn reload_damage(engine: &Engine) {
+fn reload_damage(engine: &Engine) {
     if let Err(error) = load(engine) {
         log::debug!("cannot read the list of damage yet: {error}");
     }
@@ -120,22 +128,22 @@ fn load(engine: &Engine) -> Result<()> {
     if !has_root(engine) {
         return Ok(());
     }
-    let bytes = match engine.disk.read(&path(engine)) {
+    let read = || match engine.disk.read(&path(engine)) {
         // Like any other invalid content, this is replaced.
-        Err(_) if is_unreadable(engine.disk.as_ref(), &path(engine)) => vec![0],
-        read => read?.unwrap_or_default(),
+        Err(_) if is_unreadable(engine.disk.as_ref(), &path(engine)) => Ok(vec![0]),
+        read => Ok(read?.unwrap_or_default()),
     };
     let due_ms = if is_writer { Some(i64::MIN) } else { None };
-    engine.log.damage.load(bytes, due_ms, engine.directories.segment_len());
-    Ok(())
+    engine.log.damage.load(read, due_ms, engine.directories.segment_len())
 }
 
 /// Saves the list if it has changed. It can be found again, so this neither uses the reserve of a
 /// full root nor waits for a frozen one.
 pub(crate) fn save_damage(engine: &Engine) {
-    if engine.options.read_only || !has_root(engine) {
+    if engine.options.read_only || !has_root(engine) || engine.log.damage.unsaved().is_none() {
         return;
     }
+    reload_damage(engine);
     let saved = engine.log.damage.save(|bytes| {
         let bounded = BoundedRoot::of(&engine.directories);
         let disk: &dyn Disk = bounded.as_ref().map_or(engine.disk.as_ref(), |root| root);
@@ -151,7 +159,7 @@ pub(crate) fn save_damage(engine: &Engine) {
 }
 
 /// Adds ranges to the file of a store that this process has not opened for writing, as far as it
-/// may. Each is within one segment. A writer examines them when it opens or restores the store.
+/// may. Each is within one segment. A writer examines them in its next [`review_damage`].
 pub fn note_damage(disk: &dyn Disk, root: &Path, found: &[DamagedRange], segment_len: u64) {
     let note = || {
         // A store of RocketMQ gets no file of spanlog.
@@ -161,7 +169,7 @@ pub fn note_damage(disk: &dyn Disk, root: &Path, found: &[DamagedRange], segment
         }
         let path = private_dir(root).join(DAMAGE);
         let list = DamageList::default();
-        list.load(disk.read(&path)?.unwrap_or_default(), None, segment_len);
+        list.load(|| Ok(disk.read(&path)?.unwrap_or_default()), None, segment_len)?;
         for range in found {
             list.replace(&range.positions, std::slice::from_ref(range), segment_len);
         }

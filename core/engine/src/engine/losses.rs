@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
+use crate::base::ranges::joined;
 use crate::base::sync::MutexGuard;
 use crate::directory::{ChangeGuard, check_present, misleading_file};
+use crate::disk::Disk;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, write_metadata};
 use crate::error::{Error, ErrorKind, Result};
@@ -81,12 +83,7 @@ impl<'a> LossList<'a> {
         let engine = self.engine;
         let known = match &self.known.ranges {
             Some(known) => Arc::clone(known),
-            None => {
-                let mut saved = read_losses(engine)?;
-                // Such a range may have been saved during a backfill.
-                saved.retain(|range| !range.runs.is_empty());
-                Arc::new(saved)
-            }
+            None => Arc::new(read_described(engine)?),
         };
         let start = engine.log.start();
         let mut ranges = Vec::new();
@@ -113,6 +110,8 @@ impl<'a> LossList<'a> {
         if whole < ranges.len() {
             let mut claimed = OffsetSet::default();
             ranges.iter_mut().for_each(|range| claimed.claim(range));
+            let backfill_end = backfill_end(&engine.queues);
+            ranges.retain(|range| !range.is_announced() || range.positions.start < backfill_end);
             ranges.sort_by_key(|range| range.positions.start);
         }
         let partial = ranges.iter().filter(|range| range.is_partial());
@@ -141,7 +140,7 @@ impl<'a> LossList<'a> {
 /// Lists the messages as lost whose place fillers have taken in the ordered ranges `filled`.
 /// `known` is empty, or has what another store knows about each range. The queues cannot tell those
 /// messages from the ones of an expired gap beside them.
-pub fn record_fillers(
+pub(crate) fn record_fillers(
     engine: &Engine,
     filled: &[Range<Position>],
     known: Vec<MissingRange>,
@@ -170,6 +169,30 @@ pub fn record_fillers(
     list.known.ranges = Some(Arc::new(ranges));
     engine.losses.count_change();
     list.save()
+}
+
+/// Durably adds a range that fillers are about to overwrite to the file of a closed store. Any
+/// later opening lists its messages as lost.
+pub fn announce_fillers(disk: &dyn Disk, root: &Path, positions: Range<Position>) -> Result<()> {
+    let dir = private_dir(root);
+    disk.make_dir(&dir)?;
+    let path = dir.join(LOSSES);
+    let mut ranges = read_file(disk, &path)?;
+    ranges.push(MissingRange { positions, bytes: 0, runs: Vec::new() });
+    disk.replace(&path, &encode_losses(&ranges))
+}
+
+/// Returns the ranges in the file, including the messages of those that were only announced.
+fn read_described(engine: &Engine) -> Result<Vec<MissingRange>> {
+    let mut ranges = read_losses(engine)?;
+    let announced = ranges.iter().filter(|range| range.is_announced());
+    let announced = joined(announced.map(|range| range.positions.clone()).collect());
+    // A gap without runs may have been saved during a backfill.
+    ranges.retain(|range| !range.runs.is_empty());
+    for range in describe(engine, &announced)? {
+        ranges.push(MissingRange { bytes: 0, ..range });
+    }
+    Ok(ranges)
 }
 
 /// Reads the lost ranges, and returns true if there are any.
@@ -374,11 +397,14 @@ fn extend_queues(engine: &Engine, ranges: &[MissingRange]) -> Result<()> {
 
 /// Returns the lost ranges in the file, or none if it cannot be used.
 pub(crate) fn read_losses(engine: &Engine) -> Result<Vec<MissingRange>> {
-    let path = losses_path(engine);
-    match engine.disk.read(&path) {
+    read_file(engine.disk.as_ref(), &losses_path(engine))
+}
+
+fn read_file(disk: &dyn Disk, path: &Path) -> Result<Vec<MissingRange>> {
+    match disk.read(path) {
         Ok(Some(bytes)) => Ok(decode_losses(&bytes).unwrap_or_default()),
         Ok(None) => Ok(Vec::new()),
-        Err(_) if is_unreadable(engine.disk.as_ref(), &path) => Ok(Vec::new()),
+        Err(_) if is_unreadable(disk, path) => Ok(Vec::new()),
         Err(error) => Err(error),
     }
 }

@@ -2,7 +2,6 @@
 //! attached again under another identity.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::Arc;
 
 use super::Engine;
@@ -14,10 +13,10 @@ use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
 use crate::directory::{Removal, apply_cuts, holds_records, read_marker};
 use crate::disk::{Entry, EntryKind};
-use crate::error::{ErrorKind, Result};
+use crate::error::Result;
 use crate::files::segment::name::{is_moving, parse_segment_file, segment_name};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentLocation};
-use crate::log::{BadSectors, DamageCause, LogState, Purpose, examine};
+use crate::log::{BadSectors, LogState, Purpose};
 
 /// The key index is rebuilt if each lookup would have to read more of the log.
 const MAX_SKIPPED_BYTES: u64 = 64 << 20;
@@ -123,34 +122,6 @@ fn index_skipped_keys(engine: &Engine) {
     {
         log::debug!("cannot rebuild the key index yet: {error}");
     }
-}
-
-/// Rebuilds the key index if it has passed a bad sector that is readable again.
-pub(super) fn index_recovered_keys(engine: &Engine) {
-    for (start, end) in engine.log.damage.with_scrub(|scrub| scrub.without_keys.clone()) {
-        if let Err(error) = review_keys(engine, start..end) {
-            log::debug!("cannot add the keys of the records at {start} yet: {error}");
-        }
-    }
-}
-
-fn review_keys(engine: &Engine, range: Range<Position>) -> Result<()> {
-    let damage = &engine.log.damage;
-    let mut has_records = false;
-    if !damage.covers(&range) {
-        match examine(&engine.log, range.clone(), &mut |_| has_records = true) {
-            Err(error) if error.kind() == ErrorKind::Gone => {}
-            outcome => outcome?,
-        }
-    }
-    if has_records {
-        return Checkpointer::new(engine).rebuild_keys();
-    }
-    // Only the healer brings other records back, and it checks their keys.
-    if damage.find(range.start).is_none_or(|found| found.cause == DamageCause::Corrupt) {
-        damage.with_scrub(|scrub| scrub.without_keys.remove(&range.start));
-    }
-    Ok(())
 }
 
 /// Returns the segments among the `entries` of a directory that the log lacks or has deleted.

@@ -1,7 +1,7 @@
 //! The commit log: its segments, watermarks and locks.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use crate::base::counters::Counters;
 use crate::base::notifier::Notifier;
@@ -66,8 +66,9 @@ pub struct Log {
     /// The end of the records that recovery found. A read-only log ends before those that are not
     /// known to be acknowledged.
     pub(crate) found_end: Position,
-    /// The latest store time of those records. Recovery dates only the segments that it reads.
-    pub(crate) found_ms: i64,
+    /// The latest store time of those records and of the appended ones. Segments are only dated
+    /// as far as they were recovered or indexed. Changed under the append lock.
+    pub(crate) high_ms: AtomicI64,
     /// Counts flushes, reads and refusals.
     pub(crate) counters: Box<Counters>,
 }
@@ -138,7 +139,7 @@ impl Log {
             throttle,
             prepare_notifier: Arc::default(),
             found_end: recovered.found_end,
-            found_ms: i64::MIN,
+            high_ms: AtomicI64::new(i64::MIN),
             counters: Box::default(),
         }
     }

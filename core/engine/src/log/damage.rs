@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
+use crate::disk::Clock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::envelope::{self, Kind};
 use crate::log::Peers;
@@ -29,8 +30,8 @@ pub(crate) const MAX_PAUSE_MS: i64 = 60_000;
 /// pause is at least this multiple of the time that the last examination took.
 pub(crate) const REST_FACTOR: i64 = 100;
 
-/// Why a range is damaged. The order is on disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// Why a range is damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DamageCause {
     /// Its bytes are not valid records.
     Corrupt,
@@ -39,7 +40,7 @@ pub enum DamageCause {
 }
 
 /// Records of one segment that cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
     /// From the first of them to the next valid record.
     pub positions: Range<Position>,
@@ -63,11 +64,50 @@ struct Listed {
     is_announced: bool,
     /// The steady times of the first and of the last examination that has found it.
     found_ms: Option<Range<i64>>,
+    /// The time of day of the first one, which may have been before this opening.
+    since_ms: Option<i64>,
 }
+
+/// The cause of a range in the file. The order is on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum SavedCause {
+    Corrupt,
+    Unreadable,
+    UnreadableSince(i64),
+}
+
+type SavedRange = (Range<Position>, SavedCause);
 
 impl Listed {
     fn new(range: DamagedRange, due_ms: Option<i64>) -> Self {
-        Self { range, due_ms, pause_ms: 0, is_announced: false, found_ms: None }
+        Self { range, due_ms, pause_ms: 0, is_announced: false, found_ms: None, since_ms: None }
+    }
+
+    fn from_saved((positions, saved): SavedRange) -> Self {
+        let (cause, since_ms) = match saved {
+            SavedCause::Corrupt => (DamageCause::Corrupt, None),
+            SavedCause::Unreadable => (DamageCause::Unreadable, None),
+            SavedCause::UnreadableSince(since_ms) => (DamageCause::Unreadable, Some(since_ms)),
+        };
+        Self { since_ms, ..Self::new(DamagedRange { positions, cause }, None) }
+    }
+
+    fn to_saved(&self) -> SavedRange {
+        let saved = match (self.range.cause, self.since_ms) {
+            (DamageCause::Corrupt, _) => SavedCause::Corrupt,
+            (DamageCause::Unreadable, None) => SavedCause::Unreadable,
+            (DamageCause::Unreadable, Some(since_ms)) => SavedCause::UnreadableSince(since_ms),
+        };
+        (self.range.positions.clone(), saved)
+    }
+
+    /// Called when an examination has found it.
+    fn note_found(&mut self, steady_ms: i64, now_ms: i64) {
+        // The clock may have been set back.
+        let since_ms = self.since_ms.unwrap_or(now_ms).min(now_ms);
+        self.since_ms = Some(since_ms);
+        let first_ms = steady_ms - now_ms.saturating_sub(since_ms.max(0)).max(0);
+        self.found_ms.get_or_insert(first_ms..steady_ms).end = steady_ms;
     }
 }
 
@@ -203,16 +243,23 @@ impl DamageList {
     }
 
     /// Ends the examination of `positions`. `took_ms` is its duration, if it had a result.
-    pub(crate) fn postpone(&self, positions: &Range<Position>, now_ms: i64, took_ms: Option<i64>) {
+    pub(crate) fn postpone(
+        &self,
+        positions: &Range<Position>,
+        clock: &Clock,
+        took_ms: Option<i64>,
+    ) {
+        let steady_ms = clock.steady_ms();
+        let now_ms = clock.now_ms();
         let rest_ms = REST_FACTOR * took_ms.unwrap_or(0);
         let mut state = self.state.lock();
         state.suspected.retain(|suspected| suspected != positions);
         for listed in &mut state.listed {
             if overlap(&listed.range.positions, positions) {
                 listed.pause_ms = (2 * listed.pause_ms).clamp(FIRST_PAUSE_MS, MAX_PAUSE_MS);
-                listed.due_ms = Some(now_ms + listed.pause_ms.max(rest_ms));
+                listed.due_ms = Some(steady_ms + listed.pause_ms.max(rest_ms));
                 if took_ms.is_some() {
-                    listed.found_ms.get_or_insert(now_ms..now_ms).end = now_ms;
+                    listed.note_found(steady_ms, now_ms);
                 }
             }
         }
@@ -272,12 +319,20 @@ impl DamageList {
         self.state.lock().saved.is_some()
     }
 
-    /// Adds the ranges of a file with these `bytes`, to be examined at `due_ms`.
-    pub(crate) fn load(&self, bytes: Vec<u8>, due_ms: Option<i64>, segment_len: u64) {
-        let (mut ranges, pass) = decode_damage(&bytes).unwrap_or_default();
+    /// Adds the ranges of the file that `read` returns, to be examined at `due_ms`.
+    pub(crate) fn load(
+        &self,
+        read: impl FnOnce() -> Result<Vec<u8>>,
+        due_ms: Option<i64>,
+        segment_len: u64,
+    ) -> Result<()> {
+        let known = self.state.lock().saved.clone();
+        let bytes = read()?;
+        let (mut ranges, pass) = decode(&bytes).unwrap_or_default();
         let mut state = self.state.lock();
-        if due_ms.is_some() && state.saved.as_ref() == Some(&bytes) {
-            return;
+        // Another thread may have replaced the file meanwhile.
+        if due_ms.is_some() && (state.saved != known || known.as_ref() == Some(&bytes)) {
+            return Ok(());
         }
         // A writer may have a later pass by now.
         if let Some(pass) = pass.filter(|_| due_ms.is_none() || state.scrub.pass.is_none()) {
@@ -286,14 +341,26 @@ impl DamageList {
         }
         state.saved = Some(bytes);
         state.listed.retain(|listed| listed.due_ms.is_some());
-        ranges.retain(|DamagedRange { positions, .. }| {
+        ranges.retain(|(positions, _)| {
             positions.start.get() / segment_len == (positions.end.get() - 1) / segment_len
                 && !state.listed.iter().any(|listed| overlap(&listed.range.positions, positions))
         });
         for range in ranges {
-            state.listed.push(Listed::new(range, due_ms));
+            state.listed.push(Listed { due_ms, ..Listed::from_saved(range) });
         }
         state.sort_and_limit(segment_len);
+        Ok(())
+    }
+
+    /// Returns the new content of the file, if that was loaded and is out of date.
+    pub(crate) fn unsaved(&self) -> Option<Vec<u8>> {
+        let state = self.state.lock();
+        let ranges: Vec<_> = state.listed.iter().map(Listed::to_saved).collect();
+        let pass = &state.scrub.pass;
+        let is_empty = ranges.is_empty() && pass.is_none();
+        let bytes =
+            if is_empty { Vec::new() } else { envelope::encode(Kind::Damage, &(ranges, pass)) };
+        if *state.saved.as_ref()? == bytes { None } else { Some(bytes) }
     }
 
     /// Calls `write` with the new content of the file, if that was loaded and has changed. Does
@@ -308,12 +375,7 @@ impl DamageList {
     }
 
     fn save_changes(&self, write: impl FnOnce(&[u8]) -> Result<()>) -> Result<()> {
-        let ranges = self.ranges();
-        let pass = self.state.lock().scrub.pass.clone();
-        let is_empty = ranges.is_empty() && pass.is_none();
-        let bytes =
-            if is_empty { Vec::new() } else { envelope::encode(Kind::Damage, &(ranges, pass)) };
-        if self.state.lock().saved.as_ref().is_some_and(|saved| *saved != bytes) {
+        if let Some(bytes) = self.unsaved() {
             write(&bytes)?;
             self.state.lock().saved = Some(bytes);
         }
@@ -366,8 +428,13 @@ pub(super) fn overlap<T: Ord>(one: &Range<T>, other: &Range<T>) -> bool {
 /// # Errors
 /// `Corrupt` or `Version`.
 pub fn decode_damage(bytes: &[u8]) -> Result<(Vec<DamagedRange>, Option<Pass>)> {
-    let (ranges, pass): (Vec<DamagedRange>, Option<Pass>) = envelope::decode(Kind::Damage, bytes)?;
-    check_order(ranges.iter().map(|range| &range.positions))?;
+    let (ranges, pass) = decode(bytes)?;
+    Ok((ranges.into_iter().map(|saved| Listed::from_saved(saved).range).collect(), pass))
+}
+
+fn decode(bytes: &[u8]) -> Result<(Vec<SavedRange>, Option<Pass>)> {
+    let (ranges, pass): (Vec<SavedRange>, Option<Pass>) = envelope::decode(Kind::Damage, bytes)?;
+    check_order(ranges.iter().map(|(positions, _)| positions))?;
     check_order(pass.iter().flat_map(|pass| &pass.remaining))?;
     Ok((ranges, pass))
 }
@@ -394,10 +461,11 @@ mod tests {
 
     #[test]
     fn the_encoding_is_pinned_and_checked() {
-        let pass = |ranges: &[DamagedRange]| Pass {
+        let range = |start, end| (range(start, end).positions, SavedCause::Unreadable);
+        let pass = |ranges: &[SavedRange]| Pass {
             begun_ms: 1,
             total_bytes: 9,
-            remaining: ranges.iter().map(|range| range.positions.clone()).collect(),
+            remaining: ranges.iter().map(|(positions, _)| positions.clone()).collect(),
             skipped_bytes: 3,
             last_skipped_bytes: 4,
             completed_ms: Some(3),
@@ -406,7 +474,8 @@ mod tests {
         let bytes = envelope::encode(Kind::Damage, &content);
         assert_eq!(bytes[4..15], [12, 1, 0, 0, 0, 15, 1, 5, 0xac, 2, 1]);
         assert_eq!(bytes[15..bytes.len() - 4], [1, 2, 9, 1, 7, 8, 3, 4, 1, 6]);
-        assert_eq!(decode_damage(&bytes).unwrap(), content);
+        assert_eq!(decode(&bytes).unwrap(), content);
+        assert_eq!(envelope::encode(Kind::Damage, &SavedCause::UnreadableSince(3))[10..12], [2, 6]);
         for bad in [vec![range(5, 5)], vec![range(5, 9), range(8, 10)], vec![range(0, u64::MAX)]] {
             for content in [(Vec::new(), Some(pass(&bad))), (bad, None)] {
                 assert!(decode_damage(&envelope::encode(Kind::Damage, &content)).is_err());

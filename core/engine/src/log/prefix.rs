@@ -11,6 +11,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::directory::Directories;
@@ -49,7 +50,8 @@ fn chunks(bytes: Range<u64>) -> Vec<Range<u64>> {
 pub(super) fn filler_ms(log: &Log) -> i64 {
     let snapshot = log.snapshot();
     let known = snapshot.segments().iter().filter_map(|segment| segment.last_store_ms());
-    known.fold(log.directories.clock().now_ms().max(log.found_ms), i64::max)
+    let high_ms = log.high_ms.load(Ordering::Relaxed);
+    known.fold(log.directories.clock().now_ms().max(high_ms), i64::max)
 }
 
 /// Writes the marker and the other fillers of `prefix` to the new `file` of its segment. The marker

@@ -629,7 +629,7 @@ impl Survey {
         let throttle =
             Throttle::new(clock, self.disk.limits(), interval_ms, self.options.background);
         let mut log = Log::new(Arc::clone(&self.directories), recovered, path, Some(throttle));
-        log.found_ms = self.queues.times().high_ms;
+        *log.high_ms.get_mut() = self.queues.times().high_ms;
         log
     }
 

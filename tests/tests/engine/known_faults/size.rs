@@ -3,12 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
-use spanlog::{Message, QueueOffset, ReadLimits, Store};
+use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::machine::Machine;
 use spanlog_tests::sleeping::spawn_sleeping;
 use spanlog_tests::small_store::{
     NOW_MS, ROOT, TOPIC, append, bare_options, numbers, open, options,
@@ -142,4 +144,40 @@ fn a_reader_does_not_read_the_log_for_a_queue_that_has_lost_its_files() {
     store.trim(end + 4096).unwrap();
     assert!(store.segments().unwrap().len() > 40);
     known_fault("released-queue-slows-a-reader", count_mappings() < 20);
+}
+
+#[test]
+fn the_inspection_of_a_read_only_store_does_not_read_all_state() {
+    const VALUE_BYTES: usize = 10_000;
+    const COUNT: usize = 100;
+    let machine = Machine::default();
+    let store = machine.open(bare_options().segment_size(4 << 20));
+    for key in 0..COUNT {
+        store.set_state(&key.to_string(), Some(&[7; VALUE_BYTES])).unwrap();
+    }
+    let reader = machine.open(Options::new().read_only(true).background(false));
+    reader.inspect().unwrap();
+    let before = machine.disk.read_bytes();
+    reader.inspect().unwrap();
+    let bytes = (machine.disk.read_bytes() - before) as usize;
+    known_fault("inspection-reads-the-journal", bytes < COUNT * VALUE_BYTES / 2);
+}
+
+/// Each file of the queue has 20 entries, and only a few stay mapped.
+#[test]
+fn the_report_of_a_cursor_does_not_visit_each_offline_job() {
+    let machine = Machine::default();
+    let store = machine.open(options().segment_size(512 << 10).max_maps(8).key_index(false));
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    while store.segments().unwrap().len() < 2 {
+        store.append_many(&vec![Message::new(TOPIC, 0, b""); 50]).unwrap();
+    }
+    store.flush().unwrap();
+    machine.shut_down(Path::new("/d0"));
+    machine.probe_after(&store, 60_000);
+    assert!(!cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().missed().is_empty());
+    store.cursors().unwrap();
+    let before = machine.disk.total();
+    store.cursors().unwrap();
+    known_fault("reports-visit-offline-jobs", machine.disk.total() - before < 100);
 }

@@ -11,11 +11,9 @@ use crate::base::offsets::Position;
 use crate::directory::retention::Pressure;
 use crate::directory::{Meter, SavedFiles, SegmentReserve, save_manifests};
 use crate::engine::Engine;
-use crate::engine::backfill::try_index_skipped;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::engine::bridges::try_close_bridges;
-use crate::engine::damage::{review_briefly, save_damage};
-use crate::engine::returned::index_recovered_keys;
+use crate::engine::damage::{has_unindexed_damage, review_briefly, save_damage};
 use crate::error::{Error, ErrorKind};
 use crate::files::{
     ACKNOWLEDGED, BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir,
@@ -46,8 +44,9 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
             save_manifests(&engine.directories);
             review_briefly(&engine);
             save_damage(&engine);
-            try_index_skipped(&engine);
-            index_recovered_keys(&engine);
+            if has_unindexed_damage(&engine) {
+                engine.notifiers.scrub.notify_always();
+            }
             engine.log.raw().wake_healer();
         }
         Ok(Next::At(now_ms.saturating_add_unsigned(delay_ms)))

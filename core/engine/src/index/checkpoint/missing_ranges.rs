@@ -28,6 +28,11 @@ pub struct MissingRange {
 }
 
 impl MissingRange {
+    /// Returns true if only the consume queues can tell which messages its fillers have replaced.
+    pub(crate) fn is_announced(&self) -> bool {
+        self.is_partial() && self.runs.is_empty()
+    }
+
     /// Returns true if the range has segments that lack some of their messages.
     #[must_use]
     pub fn is_partial(&self) -> bool {

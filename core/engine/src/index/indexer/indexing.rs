@@ -272,7 +272,7 @@ impl Indexing {
         let mut walked = log.walk_chunk(range.start, &mut add).map(|chunk| chunk.end);
         if !expects_repair && walked.as_ref().is_err_and(|error| is_unreadable(log, &range, error))
         {
-            walked = pass_bad_sectors(log, &range, &mut add).or(walked);
+            walked = add_readable_keys(log, &range, &mut add).or(walked);
         }
         outcome?;
         let error = match (corrupt, walked) {
@@ -316,7 +316,7 @@ fn is_unreadable(log: &Log, range: &Range<Position>, error: &Error) -> bool {
 /// Visits the readable records at the start of `range`, and returns where to continue. Notes that
 /// the key index lacks the others.
 #[cold]
-fn pass_bad_sectors(
+fn add_readable_keys(
     log: &Log,
     range: &Range<Position>,
     visit: &mut dyn FnMut(&MessageView<'_>),

@@ -9,13 +9,14 @@ use super::merge::{Origin, Supplier};
 use super::segment::{Progress, SegmentHealer};
 use super::source::{Mapping, SegmentFile, Source, is_present};
 use crate::base::offsets::Position;
+use crate::base::ranges::joined;
 use crate::directory::list_aside;
 use crate::directory::retention::Directory;
 use crate::engine::Engine;
 use crate::engine::backfill::{index_skipped, is_backfilling, take_step};
 use crate::engine::background::Checkpointer;
 use crate::engine::bridges::{require_no_bridge, try_close_bridges};
-use crate::engine::damage::{reload_damage, report_damage, review_damage};
+use crate::engine::damage::{report_damage, review_damage};
 use crate::engine::losses::{LossList, forget_present, lost_gaps, without};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentLocation;
@@ -41,7 +42,6 @@ pub fn heal(engine: &Engine, sources: &[&dyn Source]) -> Result<Restoration> {
 
 pub(super) fn current_needs(engine: &Engine) -> Result<Vec<Range<Position>>> {
     engine.directories.probe();
-    reload_damage(engine);
     find_vanished_files(engine);
     review_damage(engine);
     report_losses(engine)?;
@@ -339,21 +339,6 @@ fn lost_ranges(engine: &Engine) -> Vec<Range<Position>> {
         ranges.extend(known.iter().map(|range| range.positions.clone()));
     }
     without(&joined(ranges), slice::from_ref(&(Position::ZERO..engine.log.start())))
-}
-
-/// Sorts ranges, and joins those that touch.
-#[must_use]
-pub fn joined(mut ranges: Vec<Range<Position>>) -> Vec<Range<Position>> {
-    ranges.retain(|range| !range.is_empty());
-    ranges.sort_by_key(|range| range.start);
-    ranges.dedup_by(|next, range| {
-        let touches = next.start <= range.end;
-        if touches {
-            range.end = range.end.max(next.end);
-        }
-        touches
-    });
-    ranges
 }
 
 /// Returns the bases of the segments that have a part of `range`.

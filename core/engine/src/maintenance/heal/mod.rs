@@ -20,5 +20,5 @@ mod segment;
 mod source;
 
 pub use files::restore_backup;
-pub use healer::{heal, heal_from_old_files, heal_ranges, joined, needs};
+pub use healer::{heal, heal_from_old_files, heal_ranges, needs};
 pub use source::Source;

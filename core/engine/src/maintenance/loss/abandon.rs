@@ -483,7 +483,11 @@ pub(crate) fn fill_lost_offsets(engine: &Engine) {
 /// and so does a removal that is interrupted. The file has to replace a registry that is lost.
 fn record_new_losses(engine: &Engine) -> Result<()> {
     let mut list = LossList::lock(engine);
-    let saved = read_losses(engine)?.into_iter().filter(|range| !range.is_partial());
+    let saved = read_losses(engine)?;
+    if saved.iter().any(|range| range.is_announced()) {
+        return list.save();
+    }
+    let saved = saved.into_iter().filter(|range| !range.is_partial());
     let saved: Vec<_> = saved.map(|range| range.positions).collect();
     let unsaved = without(&lost_gaps(engine), &saved);
     if unsaved.is_empty() { Ok(()) } else { list.save() }

@@ -6,10 +6,12 @@ use super::lanes::first_part;
 use super::piece::Piece;
 use crate::base::offsets::Position;
 use crate::engine::Engine;
+use crate::engine::backfill::try_index_skipped;
 use crate::engine::background::Checkpointer;
 use crate::engine::damage::examine_due;
 use crate::engine::entries::{is_damaged, range_around};
-use crate::log::{DamageCause, Effort, EntryName, EntryState, MAX_PAUSE_MS, REST_FACTOR};
+use crate::error::{ErrorKind, Result};
+use crate::log::{DamageCause, Effort, EntryName, EntryState, MAX_PAUSE_MS, REST_FACTOR, examine};
 
 /// The search for the record of a damaged index entry.
 #[derive(Debug)]
@@ -27,6 +29,8 @@ pub(super) fn run_errand(engine: &Engine, search: &mut Option<Search>) -> bool {
         damage.with_scrub(|scrub| scrub.deferred.retain(|other| *other != positions));
         return true;
     }
+    try_index_skipped(engine);
+    index_recovered_keys(engine);
     let Some(current) = search.take().or_else(|| Search::begin(engine)) else { return false };
     *search = current.step(engine);
     true
@@ -89,4 +93,32 @@ pub(super) fn repair_keys(engine: &Engine) {
     log::warn!("rebuilding the key index: {reason}");
     engine.notifiers.index.notify_always();
     damage.with_scrub(|scrub| scrub.index_repairs += 1);
+}
+
+/// Rebuilds the key index if it has passed a bad sector that is readable again.
+fn index_recovered_keys(engine: &Engine) {
+    for (start, end) in engine.log.damage.with_scrub(|scrub| scrub.without_keys.clone()) {
+        if let Err(error) = review_keys(engine, start..end) {
+            log::debug!("cannot add the keys of the records at {start} yet: {error}");
+        }
+    }
+}
+
+fn review_keys(engine: &Engine, range: Range<Position>) -> Result<()> {
+    let damage = &engine.log.damage;
+    let mut has_records = false;
+    if !damage.covers(&range) {
+        match examine(&engine.log, range.clone(), &mut |_| has_records = true) {
+            Err(error) if error.kind() == ErrorKind::Gone => {}
+            outcome => outcome?,
+        }
+    }
+    if has_records {
+        return Checkpointer::new(engine).rebuild_keys();
+    }
+    // Only the healer brings other records back, and it checks their keys.
+    if damage.find(range.start).is_none_or(|found| found.cause == DamageCause::Corrupt) {
+        damage.with_scrub(|scrub| scrub.without_keys.remove(&range.start));
+    }
+    Ok(())
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::piece::Piece;
 use crate::base::offsets::Position;
+use crate::base::ranges::joined;
 use crate::directory::Pending;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind};
@@ -61,16 +62,7 @@ impl Lanes {
 
     /// Returns all ranges in order, with adjacent ones joined.
     pub(super) fn remaining(&self) -> Vec<Range<Position>> {
-        let mut ranges: Vec<_> = self.lanes.values().flat_map(|lane| lane.ranges.clone()).collect();
-        ranges.sort_by_key(|range| range.start);
-        ranges.dedup_by(|next, range| {
-            let is_adjacent = range.end == next.start;
-            if is_adjacent {
-                range.end = next.end;
-            }
-            is_adjacent
-        });
-        ranges
+        joined(self.lanes.values().flat_map(|lane| lane.ranges.clone()).collect())
     }
 
     pub(super) fn is_reading(&self) -> bool {

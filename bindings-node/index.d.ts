@@ -552,8 +552,8 @@ export class Store {
   /**
    * Finds the messages of a topic with the given key, newest first.
    *
-   * The search starts at the newest message with the key. A time range limits the result, not the
-   * work. Where the key index is incomplete, corrupt or disabled, the log is searched instead.
+   * The search starts at the newest message with the key, and skips index files outside the time
+   * range. Where the key index is incomplete, corrupt or disabled, the log is searched instead.
    *
    * @throws `SPANLOG_CORRUPT` if a record is corrupt, and `onDamage` is not `skip`.
    * @throws `SPANLOG_OFFLINE` if a part of the log is offline, and `allowOffline` is not set.

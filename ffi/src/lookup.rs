@@ -73,8 +73,8 @@ fn query(options: In<'_, spanlog_query_options>) -> Result<KeyQuery> {
 /// Finds the messages of `topic` with the given key, newest first. `options` can be NULL. Returns
 /// SPANLOG_STATUS_END and an empty batch, which has to be freed too, if there are none.
 ///
-/// The search starts at the newest message with the key. A time range limits the result, not the
-/// work. Where the key index is incomplete, corrupt or disabled, the log is searched instead.
+/// The search starts at the newest message with the key, and skips index files outside the time
+/// range. Where the key index is incomplete, corrupt or disabled, the log is searched instead.
 ///
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: `max_messages` is SPANLOG_ZERO.

@@ -276,6 +276,7 @@ fn catalogue(mut element: Element, bytes: &[u8]) -> Option<Element> {
     for file in &catalogue.files {
         let positions = format!("positions {} to {}", file.begin, file.end);
         element.add("file", format!("{}: next entry {}, {positions}", file.number, file.count));
+        element.add("store_ms", format!("{} to {}", file.low_ms, file.high_ms));
     }
     Some(element)
 }

@@ -136,8 +136,8 @@ impl Store {
     /// This includes prepared transactions, which [`Store::read`] does not return. Topic, key and
     /// time range are compared with each message itself, so hash collisions do not matter.
     ///
-    /// The search starts at the newest message with the key. A time range limits the result, not
-    /// the work. Where the key index is incomplete, corrupt or disabled, the log is searched
+    /// The search starts at the newest message with the key, and skips the index files outside the
+    /// time range. Where the key index is incomplete, corrupt or disabled, the log is searched
     /// instead.
     ///
     /// # Errors

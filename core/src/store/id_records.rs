@@ -69,10 +69,9 @@ pub fn read_ids(
     let directories = engine.directories();
     let mut offline = Vec::new();
     let snapshot = engine.log().snapshot();
-    let first = snapshot.segments().partition_point(|segment| segment.end() <= range.start);
-    for segment in snapshot.segments()[first..].iter().take_while(|next| next.base() < range.end) {
+    for segment in snapshot.overlapping(range.clone()) {
         let part = range.start.max(segment.base())..range.end.min(segment.end());
-        if !part.is_empty() && directories.drives().hangs(segment.directory()) {
+        if directories.drives().hangs(segment.directory()) {
             offline.push(part);
             continue;
         }

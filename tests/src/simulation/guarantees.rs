@@ -376,9 +376,17 @@ impl Model {
             expected.sort_unstable_by(|a, b| b.cmp(a));
             let query = KeyQuery::new().max_messages(1_000_000);
             let found = store.query(topic, key, &query)?;
-            found.iter().try_for_each(|stored| stored.decode_verified().map(drop))?;
+            let mut times = Vec::new();
+            for stored in found.iter() {
+                times.push(stored.decode_verified()?.store_ms());
+            }
             let found: Vec<_> = found.iter().map(|stored| stored.position().get()).collect();
             ensure!(Answers, found == expected, "{topic}#{key}: {found:?}, expected {expected:?}");
+            if let Some(&time_ms) = times.get(times.len() / 2) {
+                let count = store.query(topic, key, &query.from_ms(time_ms).to_ms(time_ms))?.len();
+                times.retain(|&other_ms| other_ms == time_ms);
+                ensure!(Answers, count == times.len(), "{topic}#{key} has {count} at {time_ms}");
+            }
         }
         Ok(())
     }

@@ -27,6 +27,7 @@ mod ids;
 mod journal_damage;
 mod journal_size;
 mod known_faults;
+mod large_stores;
 mod left_behind;
 mod looking;
 mod lookup;

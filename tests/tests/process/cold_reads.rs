@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use spanlog::read::KeyQuery;
@@ -104,6 +105,35 @@ fn on_linux_a_cold_read_loads_at_most_twice_the_pages_of_its_records() {
     store.close().unwrap();
     check_all(&Store::open(&root, options()).unwrap());
     check_all(&Store::open(&root, options().read_only(true)).unwrap());
+}
+
+/// Returns the number of reads that the device of `path` has completed.
+fn device_requests(path: &Path) -> u64 {
+    let device = fs::metadata(path).unwrap().dev();
+    let name =
+        format!("/sys/dev/block/{}:{}/stat", libc::major(device as _), libc::minor(device as _));
+    fs::read_to_string(name).unwrap().split_whitespace().next().unwrap().parse().unwrap()
+}
+
+#[test]
+fn on_linux_one_request_loads_many_messages_of_a_queue_among_sixteen() {
+    const COUNT: u64 = 640;
+    let home = tempfile::tempdir().unwrap();
+    let mount = Mount::image(&home.path().join("disk"), Kind::Ext4, 128 << 20);
+    let Some(mount) = mounted("cold_reads", mount) else { return };
+    let store = Store::open(mount.dir().join("store"), options().key_index(false)).unwrap();
+    for number in 0..16 * COUNT as u32 {
+        store.append(&Message::new("orders", number % 16, &BODY)).unwrap();
+    }
+    store.wait_indexed().unwrap();
+    store.flush().unwrap();
+    evict(&store.root().join("commitlog"));
+    let before = device_requests(store.root());
+    let limits = ReadLimits::new().max_messages(COUNT as usize);
+    assert_eq!(store.read("orders", 0, QueueOffset::ZERO, limits).unwrap().len() as u64, COUNT);
+    let requests = device_requests(store.root()) - before;
+    // Some devices take no more than 128 KiB at once.
+    assert!((1..COUNT / 5).contains(&requests), "{requests} requests");
 }
 
 #[test]

@@ -27,7 +27,7 @@ const MIN_FLUSH_BYTES: u64 = 64 << 10;
 /// No flush counts as faster than this. A cache accepts a few bytes at any speed.
 const MIN_FLUSH_MS: u64 = 40;
 
-/// Only a flush that takes this long shows that the disk is slower than assumed.
+/// Only a flush that takes this long can show that the disk is slower than assumed.
 const LONG_FLUSH_MS: u64 = 200;
 
 /// Writers are slowed down to no less than this fraction of the disk's speed.
@@ -66,6 +66,8 @@ struct State {
     rate: u64,
     /// When the running flush began, and its length in bytes.
     flush: Option<(i64, u64)>,
+    /// The duration of the flush before it.
+    previous_ms: u64,
     /// The pauses so far end this long after `paused_ms`. Concurrent writers pause one after the
     /// other, so that their number does not matter.
     pauses: Duration,
@@ -77,7 +79,13 @@ impl Throttle {
     /// thread runs them.
     #[must_use]
     pub fn new(clock: &Arc<Clock>, limits: Limits, interval_ms: u64, has_thread: bool) -> Self {
-        let state = State { rate: FIRST_RATE, flush: None, pauses: Duration::ZERO, paused_ms: 0 };
+        let state = State {
+            rate: FIRST_RATE,
+            flush: None,
+            previous_ms: 0,
+            pauses: Duration::ZERO,
+            paused_ms: 0,
+        };
         Self {
             clock: Arc::clone(clock),
             horizon_ms: interval_ms.max(HORIZON_MS),
@@ -155,9 +163,10 @@ impl Throttle {
         let (began_ms, bytes) = state.flush.take().expect("a flush has begun");
         let elapsed_ms = elapsed(began_ms, now_ms);
         let rate = rate_of(bytes, elapsed_ms);
-        if bytes >= MIN_FLUSH_BYTES && (rate > state.rate || elapsed_ms >= LONG_FLUSH_MS) {
+        if bytes >= MIN_FLUSH_BYTES && (rate > state.rate || state.is_late(elapsed_ms)) {
             state.rate = rate;
         }
+        state.previous_ms = elapsed_ms;
         let is_active = backlog * self.weight > self.limit(state.rate);
         self.is_active.store(is_active, Ordering::Relaxed);
         if !is_active {
@@ -168,11 +177,18 @@ impl Throttle {
 }
 
 impl State {
+    /// Returns true if a flush that has taken this long shows that the disk is slower than assumed.
+    /// It may only have waited for another program, which matters once bytes get too old. They
+    /// wait for up to two flushes.
+    fn is_late(&self, elapsed_ms: u64) -> bool {
+        elapsed_ms >= LONG_FLUSH_MS && self.previous_ms.saturating_add(elapsed_ms) >= HORIZON_MS
+    }
+
     /// Returns the speed of the disk, or less if the running flush already takes too long for it.
     fn current_rate(&self, now_ms: i64) -> u64 {
         let Some((began_ms, bytes)) = self.flush else { return self.rate };
         let elapsed_ms = elapsed(began_ms, now_ms);
-        if elapsed_ms < LONG_FLUSH_MS || bytes == 0 {
+        if !self.is_late(elapsed_ms) || bytes == 0 {
             return self.rate;
         }
         self.rate.min(rate_of(bytes, elapsed_ms))

@@ -42,7 +42,11 @@ impl Model {
 
     /// Runs for ten seconds, in which each writer tries to write `len` bytes every 100 us.
     fn run(&mut self, len: u64, disk_rate: u64) -> Outcome {
-        for _ in 0..10_000 {
+        self.run_for(10_000, len, disk_rate)
+    }
+
+    fn run_for(&mut self, time_ms: u64, len: u64, disk_rate: u64) -> Outcome {
+        for _ in 0..time_ms {
             self.throttle.clock.advance(1);
             let now_ms = self.throttle.clock.now_ms();
             (0..self.writers.len()).for_each(|writer| self.write(writer, len, now_ms));
@@ -107,6 +111,28 @@ fn a_writer_that_is_slower_than_the_disk_never_pauses() {
     let mut model = Model::new(1);
     model.run(10_000, 200 * MIB);
     assert_eq!(model.run(10_000, 200 * MIB).longest_pause, Duration::ZERO);
+}
+
+#[test]
+fn a_disk_that_is_busy_now_and_then_causes_no_pause() {
+    let mut model = Model::new(1);
+    model.run(10_000, 400 * MIB);
+    for (time_ms, disk_rate) in [(600, 0), (1400, 400 * MIB)].repeat(5) {
+        let outcome = model.run_for(time_ms, 10_000, disk_rate);
+        assert_eq!(outcome.longest_pause, Duration::ZERO);
+        assert!(outcome.oldest_unflushed_ms <= 1000, "{outcome:?}");
+    }
+}
+
+#[test]
+fn fast_writers_settle_again_after_the_disk_has_become_slower() {
+    for percent in [90, 70, 50, 20] {
+        let mut model = Model::new(1);
+        model.run(STEP_BYTES, 100 * MIB);
+        model.run(STEP_BYTES, percent * MIB);
+        let outcome = model.run(STEP_BYTES, percent * MIB);
+        assert!(outcome.oldest_unflushed_ms <= 1100, "{outcome:?} at {percent} %");
+    }
 }
 
 #[test]

@@ -89,16 +89,7 @@ impl Log {
     /// Returns the segments that have bytes between `flushed` and `target`.
     pub(super) fn unflushed_segments(&self, target: Position) -> Vec<Arc<Segment>> {
         let flushed = self.flushed();
-        let mut unflushed = Vec::new();
-        if flushed >= target {
-            return unflushed;
-        }
-        for segment in self.snapshot().segments() {
-            if flushed < segment.end() && segment.base() < target {
-                unflushed.push(Arc::clone(segment));
-            }
-        }
-        unflushed
+        self.snapshot().overlapping(flushed..target).to_vec()
     }
 
     /// Writes the unflushed records after `from` again, so that any later flush saves them. If that

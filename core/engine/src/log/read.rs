@@ -19,6 +19,12 @@ use crate::record::{MessageView, SIZE_PREFIX_BYTES, check_size};
 /// The last bytes of the log are in memory until they are flushed, so they need no check.
 const FRESH_BYTES: u64 = 256 * 1024;
 
+/// A gap of up to this length between two records is loaded too. That costs less than a request.
+const MAX_GAP_BYTES: u64 = 64 << 10;
+
+/// The total of the gaps that are requested at once. More could displace the first records.
+const MAX_UNNEEDED_BYTES: u64 = 8 << 20;
+
 /// A reader's view of the log: the segments, the start and the readable end as of its creation. It
 /// maps segments on demand, and copies the bytes that are read.
 #[derive(Debug)]
@@ -27,7 +33,10 @@ pub struct LogReader {
     start: Position,
     visible: Published,
     gaps_are_lost: bool,
+    /// The files of the spans that are kept, and then that of the latest one.
     maps: Vec<Mapped>,
+    /// The number of those that are kept.
+    kept_maps: usize,
     /// The bytes of the spans that are kept, and then those of the latest one. `None` if spans
     /// refer to the mappings instead.
     copies: Option<Vec<u8>>,
@@ -35,10 +44,8 @@ pub struct LogReader {
     kept: usize,
     /// The bytes from this position on were just written.
     fresh: Position,
-    /// Readable bytes of one segment that were found in memory.
+    /// Readable bytes of the last of `maps` that were found in memory.
     resident: Range<Position>,
-    /// Index of the mapping of that segment.
-    current: usize,
     damage: Option<Arc<DamageList>>,
 }
 
@@ -47,7 +54,7 @@ struct Mapped {
     segment: Arc<Segment>,
     /// The positions that are read from its file.
     range: Range<Position>,
-    /// `None` after [`LogReader::detach`].
+    /// `None` if its spans are copies, and the reader has left it.
     map: Option<PinnedMap>,
 }
 
@@ -98,12 +105,12 @@ impl Log {
             visible,
             gaps_are_lost: self.gaps_are_lost(),
             maps: Vec::new(),
+            kept_maps: 0,
             copies: Some(Vec::new()),
             kept: 0,
             // The system may drop the pages that it failed to write.
             fresh: if is_poisoned { visible.end() } else { self.flushed().max(last_bytes) },
             resident: Position::ZERO..Position::ZERO,
-            current: 0,
             damage: Some(Arc::clone(&self.damage)),
         }
     }
@@ -123,11 +130,11 @@ impl LogReader {
             visible: Published::all(),
             gaps_are_lost: false,
             maps: Vec::new(),
+            kept_maps: 0,
             copies: Some(Vec::new()),
             kept: 0,
             fresh: Position::ZERO,
             resident: Position::ZERO..Position::ZERO,
-            current: 0,
             damage: None,
         }
     }
@@ -200,10 +207,11 @@ impl LogReader {
         if !self.is_known_resident(position, len) && !self.find_resident(position, len)? {
             self.load(position, len)?;
         }
-        let mapped = &self.maps[self.current];
+        let index = self.maps.len() - 1;
+        let mapped = &self.maps[index];
         let at = position - mapped.segment.base();
         // A segment is shorter than 2 GiB, and a reader has far fewer mappings.
-        let span = Span { map: self.current as u32, at: at as u32, len, copy: self.kept };
+        let span = Span { map: index as u32, at: at as u32, len, copy: self.kept };
         if let Some(copies) = &mut self.copies {
             copies.truncate(self.kept);
             let copied = mapped.map().read_into(span.in_map(), copies);
@@ -232,13 +240,14 @@ impl LogReader {
         if !is_out_of_resources(&error) {
             self.suspect_bytes(position, len);
         }
-        error.at(self.maps[self.current].segment.path())
+        error.at(self.current().segment.path())
     }
 
     /// Keeps the latest span valid as long as the reader exists.
     #[inline]
     pub(crate) fn keep(&mut self) {
         self.kept = self.copies.as_ref().map_or(0, Vec::len);
+        self.kept_maps = self.maps.len();
     }
 
     /// Announces spans with a total of `bytes` that will be kept.
@@ -257,20 +266,17 @@ impl LogReader {
     /// Returns the address of byte `at` of the only segment from which bytes were copied.
     pub(crate) fn hint(&self, at: u32) -> Option<Hint> {
         match &self.maps[..] {
-            [only] if self.copies.is_some() => Some(only.map().hint(at)),
+            [only] if self.copies.is_some() => Some(only.map.as_ref()?.hint(at)),
             _ => None,
         }
     }
 
     /// Ends reading, and lets go of the files that no span needs, so that their space can return.
     pub(crate) fn detach(&mut self) {
+        self.leave_segment();
         let Some(copies) = &mut self.copies else { return };
         copies.truncate(self.kept);
         copies.shrink_to(2 * self.kept + PAGE_BYTES as usize);
-        for mapped in &mut self.maps {
-            mapped.map = None;
-            mapped.segment.unmap_if_deleted();
-        }
     }
 
     /// Returns true if [`LogReader::span`] would wait for the disk.
@@ -291,8 +297,8 @@ impl LogReader {
     /// Makes the segment of `position` the current one. Returns true if `len` bytes from there on
     /// are in memory.
     fn find_resident(&mut self, position: Position, len: u32) -> Result<bool> {
-        let index = self.map_segment(position)?;
-        let mapped = &self.maps[index];
+        self.map_segment(position)?;
+        let mapped = self.current();
         let at = mapped.within(position, len, self.visible.end())?;
         let readable = self.visible.end().min(mapped.range.end);
         let end = if position >= self.fresh && mapped.segment.is_writable() {
@@ -301,7 +307,6 @@ impl LogReader {
             let cached = mapped.map().cached_end(at..at + u64::from(len)) - at;
             position + cached.min(readable - position)
         };
-        self.current = index;
         self.resident = position..end;
         Ok(u64::from(len) <= end - position)
     }
@@ -309,7 +314,7 @@ impl LogReader {
     /// Loads bytes of the current segment. An access would load megabytes around them.
     #[cold]
     fn load(&mut self, position: Position, len: u32) -> Result<()> {
-        let mapped = &self.maps[self.current];
+        let mapped = self.current();
         let at = position - mapped.segment.base();
         let loaded = mapped.map().make_resident(at..at + u64::from(len));
         loaded.map_err(|error| self.read_error(position, len, error))?;
@@ -320,15 +325,21 @@ impl LogReader {
     /// Starts loading the first of the ascending `records`, as far as they are in the segment that
     /// was read last, so that the disk works on all of them at once. Returns their number.
     pub(crate) fn request(&self, records: impl Iterator<Item = Range<Position>>) -> usize {
-        let segment = &self.maps[self.current].segment;
-        let map = self.maps[self.current].map();
+        let segment = &self.current().segment;
+        let map = self.current().map();
         let mut count = 0;
         let mut merged = 0..0_u64;
+        let mut unneeded = 0;
         for record in records.take_while(|record| segment.covers(record.start)) {
             let at = record.start - segment.base();
-            if at / PAGE_BYTES > merged.end.div_ceil(PAGE_BYTES) || merged.is_empty() {
+            let gap = at.saturating_sub(merged.end);
+            if gap > MAX_GAP_BYTES || merged.is_empty() {
                 map.request(merged);
                 merged = at..at;
+            } else if unneeded + gap > MAX_UNNEEDED_BYTES {
+                break;
+            } else {
+                unneeded += gap;
             }
             merged.end = record.end - segment.base();
             count += 1;
@@ -368,10 +379,10 @@ impl LogReader {
     /// that was read last. Never blocks.
     #[inline]
     pub(crate) fn prefetch(&self, position: Position, len: u32) {
-        if let Some(mapped) = self.maps.get(self.current)
-            && let Some(at) = position.get().checked_sub(mapped.segment.base().get())
+        if let Some(Mapped { segment, map: Some(map), .. }) = self.maps.last()
+            && let Some(at) = position.get().checked_sub(segment.base().get())
         {
-            mapped.map().prefetch(at, len);
+            map.prefetch(at, len);
         }
     }
 
@@ -412,10 +423,31 @@ impl LogReader {
         &self.maps[span.map as usize].segment
     }
 
-    fn map_segment(&mut self, position: Position) -> Result<usize> {
-        if let Some(index) = self.maps.iter().rposition(|mapped| mapped.range.contains(&position)) {
-            return Ok(index);
+    /// Returns the file that was read last.
+    #[inline]
+    fn current(&self) -> &Mapped {
+        self.maps.last().expect("a segment was mapped")
+    }
+
+    /// Lets go of the current file, unless a kept span refers to its mapping. A search may pass
+    /// more segments than can be mapped.
+    fn leave_segment(&mut self) {
+        self.resident = Position::ZERO..Position::ZERO;
+        let is_needed = self.copies.is_none() && self.maps.len() == self.kept_maps;
+        if !is_needed && let Some(mapped) = self.maps.last_mut() {
+            mapped.release();
         }
+        self.maps.truncate(self.kept_maps);
+    }
+
+    /// Makes the file with `position` the current one.
+    fn map_segment(&mut self, position: Position) -> Result<()> {
+        if let Some(Mapped { range, map: Some(_), .. }) = self.maps.last()
+            && range.contains(&position)
+        {
+            return Ok(());
+        }
+        self.leave_segment();
         let (segment, range) = self.file_at(position)?;
         let segment = Arc::clone(segment);
         let map = segment.map().inspect_err(|error| {
@@ -427,7 +459,7 @@ impl LogReader {
         refresh_guard();
         debug_assert_eq!(map.len_bytes(), segment.len_bytes(), "the whole segment is mapped");
         self.maps.push(Mapped { segment, range, map: Some(PinnedMap::new(map)) });
-        Ok(self.maps.len() - 1)
+        Ok(())
     }
 
     pub(crate) fn segment_at(&self, position: Position) -> Result<&Arc<Segment>> {
@@ -460,6 +492,11 @@ impl LogReader {
 }
 
 impl Mapped {
+    fn release(&mut self) {
+        self.map = None;
+        self.segment.unmap_if_deleted();
+    }
+
     #[inline]
     fn map(&self) -> &PinnedMap {
         self.map.as_ref().expect("a detached reader only uses its copies")

@@ -30,8 +30,7 @@ pub(crate) struct Chunk {
 
 impl Log {
     /// Calls `visit` for each whole record in the next chunk, and returns where the chunk ends. A
-    /// chunk holds at least one record or a padding. Each chunk has a reader of its own, because a
-    /// reader keeps all of its mappings.
+    /// chunk holds at least one record or a padding.
     ///
     /// # Errors
     /// `Corrupt` if no valid record is at `position`, `Gone` below the start of the log, `Offline`

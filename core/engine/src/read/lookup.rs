@@ -281,12 +281,15 @@ impl<'a> Finder<'a> {
     }
 
     fn search_file(&mut self, file: &Arc<IndexFile>, start: Position) -> Result<()> {
+        let summary = file.summary();
+        if summary.high_ms < self.query.from_ms || self.query.to_ms < summary.low_ms {
+            return Ok(());
+        }
         let hash = self.query.kind.hash(self.topic, self.key);
         let chain = KeyIndex::chain(file, hash);
         let end = self.batch.reader.end();
         let Some(mut chain) = self.record_corruption(chain)? else {
             // If the file was deleted because the index is rebuilt, its records still exist.
-            let summary = file.summary();
             let covered = summary.begin.max(start)..end.min(summary.end + 1);
             return if covered.is_empty() { Ok(()) } else { self.search_log(covered) };
         };

@@ -6,44 +6,13 @@ use std::thread;
 use std::time::Duration;
 
 use spanlog::embedding::Task;
-use spanlog::internal::disk::{Clock, Disk, MemDisk};
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::sleeping::spawn_sleeping;
-use spanlog_tests::small_store::{
-    NOW_MS, ROOT, TOPIC, append, bare_options, numbers, open, options,
-};
-
-/// No message gets older than a second before its flush. Without a thread that flushes, the
-/// throttle does not pause a writer but makes it flush, which a test can see without a real clock.
-#[test]
-fn one_slow_flush_does_not_throttle_the_writer() {
-    const BYTES_PER_MS: u64 = 4000;
-    let disk = Arc::new(FaultDisk::new(Arc::new(MemDisk::new())));
-    let clock = Arc::new(Clock::manual(NOW_MS));
-    let options = bare_options().segment_size(16 << 20).queue_file_size(20_000).key_index(false);
-    let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, options).unwrap();
-    let write_for = |time_ms| {
-        for _ in 0..time_ms {
-            store.append(&Message::new(TOPIC, 0, &[7; BYTES_PER_MS as usize])).unwrap();
-        }
-    };
-    let flushed = || store.watermarks().unwrap().flushed;
-    // The messages of half a second, and a flush of about 0.45 seconds.
-    write_for(500);
-    assert_eq!(flushed().get(), 0, "the throttle accepts this many bytes");
-    clock.advance(500);
-    disk.set_speed(&clock, BYTES_PER_MS * 115 / 100);
-    store.flush().unwrap();
-    assert!(clock.now_ms() - NOW_MS < 1000);
-    disk.set_speed(&clock, u64::MAX);
-    let before = flushed();
-    // The messages that have arrived meanwhile.
-    write_for(450);
-    known_fault("slow-flush-throttles-appends", flushed() == before);
-}
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, numbers, open, options};
 
 /// The third value does not fit into the first half of the journal, so the whole state is written
 /// into the second one.

@@ -215,12 +215,20 @@ pub fn find_cached(mapping: &MmapRaw, range: Range<usize>, unit: usize) -> Optio
 
 /// Starts reading exactly the missing pages of a range of a mapping.
 pub fn request_pages(mapping: &MmapRaw, range: Range<usize>) {
-    // One call reads no more than the device's read-ahead, which is rarely less than this.
-    const STEP_BYTES: usize = 128 * 1024;
-    for start in range.clone().step_by(STEP_BYTES) {
-        // It is only advice.
-        let _ = mapping.advise_range(Advice::WillNeed, start, STEP_BYTES.min(range.end - start));
+    // One call reads no more than the device's read-ahead or its longest request. Most devices
+    // take the long step as one request. The short one adds what the others have left out.
+    const LONG_STEP_BYTES: usize = 1 << 20;
+    const SHORT_STEP_BYTES: usize = 128 << 10;
+    let request = |step: usize| {
+        for start in range.clone().step_by(step) {
+            // It is only advice.
+            let _ = mapping.advise_range(Advice::WillNeed, start, step.min(range.end - start));
+        }
+    };
+    if range.len() > SHORT_STEP_BYTES {
+        request(LONG_STEP_BYTES);
     }
+    request(SHORT_STEP_BYTES);
 }
 
 /// Creates the nonblocking descriptors of an event.

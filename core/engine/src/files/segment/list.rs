@@ -87,7 +87,7 @@ impl SegmentList {
     pub(crate) fn push(&mut self, segment: Arc<Segment>) {
         let segments = &mut self.parts_mut().segments;
         segments.push(segment);
-        assert_ordered(segments);
+        assert_ordered(&segments[segments.len().saturating_sub(2)..]);
     }
 
     /// Adds a segment in a gap.
@@ -122,6 +122,17 @@ impl SegmentList {
     #[must_use]
     pub fn segments(&self) -> &[Arc<Segment>] {
         &self.0.segments
+    }
+
+    /// Returns the segments that have a position in `range`, by bisection.
+    #[must_use]
+    pub fn overlapping(&self, range: Range<Position>) -> &[Arc<Segment>] {
+        if range.is_empty() {
+            return &[];
+        }
+        let segments = self.segments();
+        let later = &segments[segments.partition_point(|one| one.end() <= range.start)..];
+        &later[..later.partition_point(|one| one.base() < range.end)]
     }
 
     /// Returns the segment that contains `position`. To read it, use [`SegmentList::file_at`].

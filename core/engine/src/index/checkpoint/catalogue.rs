@@ -39,6 +39,8 @@ mod tests {
             count,
             begin: Position::new(begin),
             end: Position::new(end),
+            low_ms: -1,
+            high_ms: 1 << 41,
         };
         Catalogue {
             position: Position::new(9000),
@@ -57,13 +59,20 @@ mod tests {
 
     #[test]
     fn bytes_are_stable() {
-        let file = Summary { number: 5, count: 6, begin: Position::new(7), end: Position::new(8) };
+        let file = Summary {
+            number: 5,
+            count: 6,
+            begin: Position::new(7),
+            end: Position::new(8),
+            low_ms: 1,
+            high_ms: 3,
+        };
         let shape = Shape { slots: 2, entries: 3 };
         let catalogue =
             Catalogue { position: Position::new(9), shape, full_ms: 2, files: vec![file] };
         let bytes = encode_catalogue(&catalogue);
-        assert_eq!(bytes[..10], *b"SPAN\x03\x01\0\0\0\x09");
-        assert_eq!(bytes[10..19], [9, 2, 3, 4, 1, 5, 6, 7, 8]);
+        assert_eq!(bytes[..10], *b"SPAN\x03\x01\0\0\0\x0b");
+        assert_eq!(bytes[10..21], [9, 2, 3, 4, 1, 5, 6, 7, 8, 2, 6]);
     }
 
     /// A lookup subtracts 1 from the count.

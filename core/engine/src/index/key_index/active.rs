@@ -148,6 +148,7 @@ impl Active {
         position: Position,
         store_ms: i64,
     ) -> Result<()> {
+        self.file.add_time(store_ms);
         let mut number = self.file.count.load(Ordering::Relaxed);
         if number == 1 {
             self.begin_ms = store_ms;

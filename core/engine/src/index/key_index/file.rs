@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
@@ -169,13 +169,25 @@ pub struct Summary {
     pub begin: Position,
     /// Position of the last record with an entry.
     pub end: Position,
+    /// No record with an entry has an earlier store time, in milliseconds. The times in the file
+    /// are no such limits if the clock was set back, and have no checksum.
+    pub low_ms: i64,
+    /// No such record has a later one.
+    pub high_ms: i64,
 }
 
 impl Summary {
     /// Returns the metadata of a file without entries.
     #[must_use]
     pub fn empty(number: u64) -> Self {
-        Self { number, count: 1, begin: Position::ZERO, end: Position::ZERO }
+        Self {
+            number,
+            count: 1,
+            begin: Position::ZERO,
+            end: Position::ZERO,
+            low_ms: i64::MAX,
+            high_ms: i64::MIN,
+        }
     }
 }
 
@@ -204,6 +216,8 @@ pub struct IndexFile {
     pub(super) count: AtomicU32,
     pub(super) begin: AtomicU64,
     pub(super) end: AtomicU64,
+    low_ms: AtomicI64,
+    high_ms: AtomicI64,
     /// Every slot points to a complete entry. After a crash, slots may point past the last complete
     /// entry, and their previous values may be lost.
     pub(super) linked: AtomicBool,
@@ -232,6 +246,8 @@ impl IndexFile {
             count: AtomicU32::new(summary.count),
             begin: AtomicU64::new(summary.begin.get()),
             end: AtomicU64::new(summary.end.get()),
+            low_ms: AtomicI64::new(summary.low_ms),
+            high_ms: AtomicI64::new(summary.high_ms),
             linked: AtomicBool::new(linked),
             is_dirty: AtomicBool::new(false),
             storing: Mutex::default(),
@@ -249,6 +265,19 @@ impl IndexFile {
             count: self.count.load(Ordering::Acquire),
             begin: Position::new(self.begin.load(Ordering::Relaxed)),
             end: self.end(),
+            low_ms: self.low_ms.load(Ordering::Relaxed),
+            high_ms: self.high_ms.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Called by the writer before it adds the entries of a record.
+    #[inline]
+    pub(super) fn add_time(&self, store_ms: i64) {
+        if store_ms < self.low_ms.load(Ordering::Relaxed) {
+            self.low_ms.store(store_ms, Ordering::Relaxed);
+        }
+        if store_ms > self.high_ms.load(Ordering::Relaxed) {
+            self.high_ms.store(store_ms, Ordering::Relaxed);
         }
     }
 
@@ -275,7 +304,14 @@ impl IndexFile {
         }
         let begin = Position::new(begin);
         let end = Position::new(end);
-        Ok(Some(Summary { number: self.number, count, begin, end }))
+        Ok(Some(Summary {
+            number: self.number,
+            count,
+            begin,
+            end,
+            low_ms: i64::MIN,
+            high_ms: i64::MAX,
+        }))
     }
 
     /// Reads an entry. Requires: the file has room for an entry with this number.

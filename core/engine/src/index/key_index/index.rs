@@ -527,7 +527,8 @@ fn listed_files(
         check_access(storage.disk.as_ref(), &storage.location(summary.number).path, access)?;
         let file = IndexFile::existing(storage, summary, is_full);
         if !is_full && is_clean {
-            let stored = file.read_summary()?.filter(|stored| *stored == summary);
+            let header = |one: &Summary| (one.count, one.begin, one.end);
+            let stored = file.read_summary()?.filter(|stored| header(stored) == header(&summary));
             file.linked.store(stored.is_some() || summary.count == 1, Ordering::Relaxed);
         }
         files.push(Arc::new(file));

@@ -1,0 +1,95 @@
+//! Costs that must not grow with the length of the log, or with the load of its disks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::internal::disk::{Clock, MemDisk};
+use spanlog::read::{KeyQuery, PropertyFilter};
+use spanlog::{CursorOptions, Message, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::{FaultDisk, Operation};
+use spanlog_tests::machine::Machine;
+use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, bare_options};
+
+/// No message gets older than a second before its flush. Without a thread that flushes, the
+/// throttle does not pause a writer but makes it flush, which a test can see without a real clock.
+#[test]
+fn one_slow_flush_does_not_throttle_the_writer() {
+    const BYTES_PER_MS: u64 = 4000;
+    let disk = Arc::new(FaultDisk::new(Arc::new(MemDisk::new())));
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    let options = bare_options().segment_size(16 << 20).queue_file_size(20_000).key_index(false);
+    let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, options).unwrap();
+    let write_for = |time_ms| {
+        for _ in 0..time_ms {
+            store.append(&Message::new(TOPIC, 0, &[7; BYTES_PER_MS as usize])).unwrap();
+        }
+    };
+    let flushed = || store.watermarks().unwrap().flushed;
+    // The messages of half a second, and a flush of about 0.45 seconds.
+    write_for(500);
+    assert_eq!(flushed().get(), 0, "the throttle accepts this many bytes");
+    clock.advance(500);
+    disk.set_speed(&clock, BYTES_PER_MS * 115 / 100);
+    store.flush().unwrap();
+    assert!(clock.now_ms() - NOW_MS < 1000);
+    disk.set_speed(&clock, u64::MAX);
+    let before = flushed();
+    // The messages that have arrived meanwhile.
+    write_for(450);
+    assert_eq!(flushed(), before);
+}
+
+#[test]
+fn a_search_passes_more_segments_than_can_be_mapped() {
+    const SEGMENTS: usize = 40;
+    for zero_copy in [false, true] {
+        let machine = Machine::default();
+        let options = bare_options().max_maps(8).index_entries(Some(1000)).index_slots(Some(10));
+        let store = machine.open(options.zero_copy(zero_copy));
+        let message = || Message::new(TOPIC, 0, &[7; 3000]).keys(&["key"]);
+        for _ in 1..SEGMENTS {
+            store.append(&message()).unwrap();
+            machine.clock.advance(1);
+        }
+        store.append(&message().properties(&[("level", "error")])).unwrap();
+        store.wait_keys_indexed().unwrap();
+        assert_eq!(store.query(TOPIC, "key", &KeyQuery::new().to_ms(NOW_MS)).unwrap().len(), 1);
+        let mut errors = CursorOptions::new();
+        errors.condition = Some(PropertyFilter::parse("level = 'error'").unwrap());
+        let cursor = store.cursor(TOPIC, "alerts", errors).unwrap();
+        assert_eq!(cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().len(), 1);
+        if !zero_copy {
+            let all = KeyQuery::new().max_messages(SEGMENTS);
+            assert_eq!(store.query(TOPIC, "key", &all).unwrap().len(), SEGMENTS);
+            let all = ReadLimits::new().max_messages(SEGMENTS);
+            assert_eq!(store.read(TOPIC, 0, QueueOffset::ZERO, all).unwrap().len(), SEGMENTS);
+        }
+    }
+}
+
+/// Each index file has the keys of five messages. The clock is wrong for one in the middle of a
+/// file, which its header does not show.
+#[test]
+fn a_lookup_uses_only_the_index_files_of_its_time_range() {
+    let machine = Machine::default();
+    let options = bare_options().segment_size(1 << 20).index_entries(Some(11)).index_slots(Some(4));
+    let store = machine.open(options.clone());
+    for number in 0..200 {
+        let time_ms = match number {
+            52 => 150,
+            197 => 7,
+            _ => number,
+        };
+        machine.clock.set(NOW_MS + time_ms);
+        store.append(&Message::new(TOPIC, 0, b"").keys(&["key"])).unwrap();
+    }
+    store.wait_keys_indexed().unwrap();
+    store.close().unwrap();
+    for (time_ms, expected, files) in [(150, 2, 3), (7, 2, 2), (20, 1, 2), (500, 0, 0)] {
+        let store = machine.open(options.clone().read_only(time_ms == 7));
+        let query = KeyQuery::new().from_ms(NOW_MS + time_ms).to_ms(NOW_MS + time_ms);
+        let before = machine.disk.count(Operation::Map);
+        assert_eq!(store.query(TOPIC, "key", &query).unwrap().len(), expected);
+        assert!(machine.disk.count(Operation::Map) - before <= files, "at {time_ms}");
+    }
+}

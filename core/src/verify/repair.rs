@@ -376,6 +376,8 @@ impl RepairPlan {
             RepairAction::TruncateTail { range, .. } => saved.push(self.save(range)?),
             RepairAction::Pad { range, .. } => {
                 saved.push(self.save(range)?);
+                // After a crash, no entry may point to the fillers.
+                self.survey.invalidate_offset_table()?;
                 announce_fillers(disk, &self.survey.root, range.clone())?;
                 for (segment, part) in self.survey.snapshot.files_in(range) {
                     fill(disk, &segment, part, self.last_ms)?;

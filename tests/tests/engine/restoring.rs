@@ -244,7 +244,7 @@ fn a_message_is_restored_although_its_repair_was_interrupted() {
     let place = locate(&store, positions[20]);
     store.close().unwrap();
     flip(&original, &place);
-    for nth in (1..).step_by(5) {
+    for nth in (1..30).chain((30..).step_by(15)) {
         let disk = Arc::new(original.kill());
         let faulty = Arc::new(FaultDisk::new(disk.clone()));
         let mut check = Verification::on(faulty.clone(), fixed_clock(), ROOT, &options()).unwrap();
@@ -254,7 +254,9 @@ fn a_message_is_restored_although_its_repair_was_interrupted() {
             break;
         }
         let disk = Arc::new(disk.crash(&mut || nth % 2 == 0));
-        repair(&disk, ROOT);
+        if disk.read(&place.0).unwrap() == original.read(&place.0).unwrap() {
+            repair(&disk, ROOT);
+        }
         let store = open(&disk, options()).unwrap();
         let counts: Vec<_> = store.losses().unwrap().iter().map(|loss| loss.messages).collect();
         assert_eq!(counts, [1], "operation {nth}");

@@ -45,6 +45,11 @@ impl BoundedRoot {
         Arc::new(BoundedFile { root: self.clone(), shared })
     }
 
+    /// Like [`Disk::read`], for a file that may not be cached and that the caller can do without.
+    pub(crate) fn read_unless_hanging(&self, path: &Path) -> Result<Option<Vec<u8>>> {
+        self.call_at(path, |disk, path| disk.read(path))
+    }
+
     fn disk(&self) -> &dyn Disk {
         self.directories.machine.disk.as_ref()
     }

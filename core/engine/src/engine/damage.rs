@@ -69,10 +69,14 @@ pub(crate) fn examine_due(engine: &Engine, positions: &Range<Position>, effort: 
     log.damage.postpone(positions, &engine.clock, took_ms);
 }
 
-/// Returns true if an index has skipped damaged records. The scrub adds them once they recover.
-pub(crate) fn has_unindexed_damage(engine: &Engine) -> bool {
-    !backfill::skipped(&engine.queues).is_empty()
-        || engine.log.damage.with_scrub(|scrub| !scrub.without_keys.is_empty())
+/// Has the scrub step try the damaged records that an index has skipped. That may take long.
+pub(crate) fn retry_unindexed(engine: &Engine) {
+    let damage = &engine.log.damage;
+    let lacks_keys = damage.with_scrub(|scrub| !scrub.without_keys.is_empty());
+    if lacks_keys || !backfill::skipped(&engine.queues).is_empty() {
+        damage.with_scrub(|scrub| scrub.is_indexing_due = true);
+        engine.notifiers.scrub.notify_always();
+    }
 }
 
 /// Returns true if `position` is damaged, and is not expected to become readable by itself.
@@ -128,13 +132,22 @@ fn load(engine: &Engine) -> Result<()> {
     if !has_root(engine) {
         return Ok(());
     }
-    let read = || match engine.disk.read(&path(engine)) {
-        // Like any other invalid content, this is replaced.
-        Err(_) if is_unreadable(engine.disk.as_ref(), &path(engine)) => Ok(vec![0]),
-        read => Ok(read?.unwrap_or_default()),
-    };
     let due_ms = if is_writer { Some(i64::MIN) } else { None };
-    engine.log.damage.load(read, due_ms, engine.directories.segment_len())
+    engine.log.damage.load(|| read_file(engine), due_ms, engine.directories.segment_len())
+}
+
+fn read_file(engine: &Engine) -> Result<Vec<u8>> {
+    let path = path(engine);
+    let read = match BoundedRoot::of(&engine.directories) {
+        Some(root) => root.read_unless_hanging(&path),
+        None => engine.disk.read(&path),
+    };
+    match read {
+        Err(error) if error.kind() == ErrorKind::Offline => Err(error),
+        // Like any other invalid content, this is replaced.
+        Err(_) if is_unreadable(engine.disk.as_ref(), &path) => Ok(vec![0]),
+        read => Ok(read?.unwrap_or_default()),
+    }
 }
 
 /// Saves the list if it has changed. It can be found again, so this neither uses the reserve of a

@@ -74,6 +74,8 @@ pub(crate) struct Scrubbed {
     /// The ends of the unreadable ranges that the key index has passed, by their starts. While
     /// there are any, no catalogue is written, so that the next opening tries them again.
     pub without_keys: BTreeMap<Position, Position>,
+    /// Those ranges, and the ones that the backfill has skipped, should be tried again.
+    pub is_indexing_due: bool,
     pub index_repairs: u64,
 }
 

@@ -13,7 +13,7 @@ use crate::directory::{Meter, SavedFiles, SegmentReserve, save_manifests};
 use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::engine::bridges::try_close_bridges;
-use crate::engine::damage::{has_unindexed_damage, review_briefly, save_damage};
+use crate::engine::damage::{retry_unindexed, review_briefly, save_damage};
 use crate::error::{Error, ErrorKind};
 use crate::files::{
     ACKNOWLEDGED, BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir,
@@ -44,9 +44,7 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
             save_manifests(&engine.directories);
             review_briefly(&engine);
             save_damage(&engine);
-            if has_unindexed_damage(&engine) {
-                engine.notifiers.scrub.notify_always();
-            }
+            retry_unindexed(&engine);
             engine.log.raw().wake_healer();
         }
         Ok(Next::At(now_ms.saturating_add_unsigned(delay_ms)))

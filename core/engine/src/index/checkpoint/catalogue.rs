@@ -2,7 +2,7 @@
 //! cover.
 
 use crate::files::envelope::{self, Kind};
-use crate::index::key_index::{Catalogue, Shape};
+use crate::index::key_index::{Catalogue, Shape, Summary};
 
 /// Encodes the catalogue (`FORMAT.md`, section 10).
 #[must_use]
@@ -13,7 +13,10 @@ pub(crate) fn encode_catalogue(catalogue: &Catalogue) -> Vec<u8> {
 /// Decodes a catalogue. Returns `None` if it is corrupt. The key index is then rebuilt.
 #[must_use]
 pub fn decode_catalogue(from: &[u8]) -> Option<Catalogue> {
-    let catalogue: Catalogue = envelope::decode(Kind::Catalogue, from).ok()?;
+    let catalogue = match envelope::decode(Kind::Catalogue, from) {
+        Ok(catalogue) => catalogue,
+        Err(_) => decode_without_times(from)?,
+    };
     let Shape { slots, entries } = catalogue.shape;
     // RocketMQ stores the length of a file as a signed 32-bit integer.
     let max = i32::MAX.unsigned_abs();
@@ -27,11 +30,21 @@ pub fn decode_catalogue(from: &[u8]) -> Option<Catalogue> {
     Some(catalogue)
 }
 
+/// Decodes the earlier layout. Rebuilding the key index instead would read the whole log.
+fn decode_without_times(from: &[u8]) -> Option<Catalogue> {
+    let (position, shape, full_ms, saved): (_, _, _, Vec<_>) =
+        envelope::decode(Kind::Catalogue, from).ok()?;
+    let mut files = Vec::new();
+    for (number, count, begin, end) in saved {
+        files.push(Summary { number, count, begin, end, low_ms: i64::MIN, high_ms: i64::MAX });
+    }
+    Some(Catalogue { position, shape, full_ms, files })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::base::offsets::Position;
-    use crate::index::key_index::Summary;
 
     fn catalogue() -> Catalogue {
         let file = |number, count, begin, end| Summary {
@@ -73,6 +86,9 @@ mod tests {
         let bytes = encode_catalogue(&catalogue);
         assert_eq!(bytes[..10], *b"SPAN\x03\x01\0\0\0\x0b");
         assert_eq!(bytes[10..21], [9, 2, 3, 4, 1, 5, 6, 7, 8, 2, 6]);
+        let earlier = envelope::encode(Kind::Catalogue, &[9_u8, 2, 3, 4, 1, 5, 6, 7, 8]);
+        let files = vec![Summary { low_ms: i64::MIN, high_ms: i64::MAX, ..file }];
+        assert_eq!(decode_catalogue(&earlier), Some(Catalogue { files, ..catalogue }));
     }
 
     /// A lookup subtracts 1 from the count.

@@ -509,11 +509,13 @@ pub fn announce_losses(engine: &Engine) {
         return;
     }
     match load_losses(engine) {
-        Ok(true) if is_writer => {
+        Ok(has_losses) if is_writer => {
             if let Err(error) = record_new_losses(engine) {
                 log::warn!("cannot save the list of lost messages yet: {error}");
             }
-            log_losses(engine);
+            if has_losses {
+                log_losses(engine);
+            }
         }
         Ok(_) => {}
         Err(error) => log::warn!("cannot list the lost messages: {error}"),

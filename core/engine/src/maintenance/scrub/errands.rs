@@ -29,8 +29,10 @@ pub(super) fn run_errand(engine: &Engine, search: &mut Option<Search>) -> bool {
         damage.with_scrub(|scrub| scrub.deferred.retain(|other| *other != positions));
         return true;
     }
-    try_index_skipped(engine);
-    index_recovered_keys(engine);
+    if damage.with_scrub(|scrub| std::mem::take(&mut scrub.is_indexing_due)) {
+        try_index_skipped(engine);
+        index_recovered_keys(engine);
+    }
     let Some(current) = search.take().or_else(|| Search::begin(engine)) else { return false };
     *search = current.step(engine);
     true

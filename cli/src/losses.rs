@@ -21,7 +21,10 @@ pub fn summary<'a>(losses: impl IntoIterator<Item = &'a Loss>) -> Option<String>
     let losses: Vec<_> = losses.into_iter().collect();
     let from_ms = losses.first()?.from_ms;
     let to_ms = losses.last()?.to_ms;
-    let messages = counted(losses.iter().map(|loss| loss.messages).sum(), "message");
+    let mut messages = counted(losses.iter().map(|loss| loss.messages).sum(), "message");
+    if losses.iter().any(|loss| loss.is_unindexed()) {
+        messages += " and records that no queue has indexed";
+    }
     let bytes = HumanBytes(losses.iter().map(|loss| loss.bytes).sum());
     let queues = losses.iter().flat_map(|loss| &loss.queues);
     let mut topics: Vec<_> = queues.map(|queue| queue.topic.as_str()).collect();
@@ -54,13 +57,23 @@ pub fn table<'a>(losses: impl IntoIterator<Item = &'a Loss>) -> Table {
 /// Returns a row for each queue that misses messages. Requires: `losses` are ordered by position.
 pub fn rows<'a>(losses: impl IntoIterator<Item = &'a Loss>) -> Vec<[String; 7]> {
     let mut queues: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut unindexed = Vec::new();
     for loss in losses {
+        if loss.is_unindexed() {
+            unindexed.push(loss);
+        }
         for queue in &loss.queues {
             let state = if loss.is_offline { "offline" } else { "lost" };
             queues.entry((state, &queue.topic, queue.queue)).or_default().push((loss, queue));
         }
     }
     let mut rows = Vec::new();
+    for loss in unindexed {
+        let time = |time_ms: Option<i64>| time_ms.map(time_text).unwrap_or_default();
+        let [topic, queue, messages, offsets] = ["unknown", "", "", ""].map(str::to_owned);
+        let state = "lost".to_owned();
+        rows.push([state, topic, queue, messages, offsets, time(loss.from_ms), time(loss.to_ms)]);
+    }
     for ((state, topic, queue), parts) in queues {
         let (first_loss, first) = parts[0];
         let (last_loss, last) = parts[parts.len() - 1];

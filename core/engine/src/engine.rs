@@ -8,6 +8,7 @@ pub(crate) mod ceilings;
 pub mod changes;
 mod close;
 mod configure;
+pub(crate) mod cuts;
 pub mod damage;
 pub mod deletions;
 pub(crate) mod entries;

@@ -131,7 +131,7 @@ fn losses(path: &Path, survey: &Survey, end: Position) -> Result<Vec<Finding>> {
             Some(table) => queue_end(table, name),
             None => 0,
         });
-        if loss.messages > 0 {
+        if loss.messages > 0 || range[0].is_unindexed() {
             found.push(Finding::new(FindingKind::Lost, path, loss.to_string()).damage_if(false));
         }
     }

@@ -2,8 +2,6 @@
 //!
 //! The operator only follows the errors and the documentation, and then expects the store to open.
 
-use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,7 +14,6 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::loss::AUDITOR;
 use super::maintenance::{repair, verify};
 use super::model::{JOBS, Kind, State};
-use super::moves::duplicate_names;
 use super::policy::giving;
 use super::view::{View, read_state};
 use super::world::{MAX_DIRS, World, dir_path};
@@ -99,12 +96,6 @@ impl World {
         self.model.lose(&range, self.unsaved);
         self.backup = None;
         self.snapshot = None;
-    }
-
-    /// Returns true if `error` calls a segment corrupt of which an old file is left.
-    fn is_about_stale_segment(&self, error: &Error) -> bool {
-        let has_two_files = error.path().is_some_and(|path| count_files(self, path) > 1);
-        has_two_files && error.kind() == ErrorKind::Corrupt
     }
 
     /// Replaces a file or a directory by its copy in a snapshot.
@@ -203,27 +194,7 @@ pub fn use_older_copy(world: &mut World) -> Checked {
             world.model.allow_older_journal();
         }
     }
-    let options = world.options.clone();
-    let duplicates = duplicate_names(world);
-    match repair_and_open(world, &options) {
-        // The file `marks` is from another time than the segments.
-        Err(Stop::Violated(Liveness, _)) if is_any_damaged(world, &duplicates)? => {
-            Err(Stop::KnownFault("stale-segment-stops-an-opening"))
-        }
-        outcome => outcome,
-    }
-}
-
-/// Returns true if a verification objects to a segment with one of the `names`.
-fn is_any_damaged(world: &World, names: &BTreeSet<OsString>) -> Checked<bool> {
-    let is_named = |path: &Path| names.iter().any(|name| path.ends_with(name));
-    match verify(&world.healthy_disk(), &world.clock, &world.root, None) {
-        Ok(verification) => {
-            Ok(verification.findings().iter().any(|found| found.is_damage && is_named(&found.path)))
-        }
-        Err(Stop::Failed(error)) => Ok(error.path().is_some_and(is_named)),
-        Err(violation) => Err(violation),
-    }
+    repair_and_open(world, &world.options.clone())
 }
 
 fn use_older_root(world: &mut World, snapshot: &Snapshot) -> Checked {
@@ -464,9 +435,6 @@ fn check_bad_file_is_named(world: &mut World, path: &Path) -> Checked {
         return Ok(());
     };
     world.note(format!("  {error}"));
-    if path.ends_with("marks") && world.is_about_stale_segment(&error) {
-        return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
-    }
     let is_derived = DERIVED.iter().any(|name| path.starts_with(world.root.join(name)));
     ensure!(BadFile, !is_derived, "a file that can be rebuilt prevents opening: {error}");
     ensure!(BadFile, error.path() == Some(path), "the error does not name the file: {error}");
@@ -501,10 +469,6 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
     }
     let is_repaired = match repair(world, &options) {
         Err(Stop::Failed(error)) if error.path() == Some(path) => false,
-        // A new registry has other ids than those in the file `marks`.
-        Err(Stop::Failed(error)) if options.adopt && world.is_about_stale_segment(&error) => {
-            return Err(Stop::KnownFault("stale-segment-stops-an-opening"));
-        }
         outcome => Liveness.require("repair", outcome)?.is_sound(),
     };
     if !is_repaired {

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
-use spanlog::{ErrorKind, Message, Store};
+use spanlog::{ErrorKind, Message, Options, Store};
 use spanlog_tests::fault_disk::FaultDisk;
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
     append, bare_options, check, files, forget_end, open, options, survivors, try_append,
@@ -183,33 +182,69 @@ fn a_shorter_file_with_other_bytes_is_not_given_up() {
 
 #[test]
 fn a_longer_file_is_not_given_up_for_its_damage() {
-    for (damaged, is_proven) in [(100..101, true), (300..1500, false)] {
+    for (damaged, first_intact) in [(100..101, 1), (300..1500, 7)] {
         let (disk, older) = with_older_file();
         disk.write(&Path::new("/d1").join(FIRST), &older);
         damaged.for_each(|at| disk.flip(&Path::new("/d0").join(FIRST), at, 1).unwrap());
-        let opened = open(&disk, bare_options());
-        if is_proven {
-            assert_eq!(survivors(&opened.unwrap()).numbers, Vec::from_iter(1..40));
-        } else {
-            assert_eq!(opened.unwrap_err().kind(), ErrorKind::Corrupt);
+        let numbers = survivors(&open(&disk, bare_options()).unwrap()).numbers;
+        assert!(numbers.ends_with(&Vec::from_iter(first_intact..40)), "{numbers:?}");
+    }
+}
+
+/// Returns a closed store with `count` messages, and a first segment in which a crash has cut off
+/// another fourth message. That had the same place in its queue, and the same length.
+fn with_diverged_file(options: &Options, count: u32) -> (Arc<MemDisk>, Vec<u8>) {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options.clone()).unwrap();
+    append(&store, 0..3);
+    store.flush().unwrap();
+    let crashed = Arc::new(disk.crash(&mut || false));
+    append(&store, 3 + 63..4 + 63);
+    let older = disk.read(&Path::new("/d0").join(FIRST)).unwrap().unwrap();
+    append(&open(&crashed, options.clone()).unwrap(), 3..count);
+    (crashed, older)
+}
+
+#[test]
+fn an_old_file_with_a_truncated_record_stops_no_opening() {
+    // Either the queues know later records, or the key index knows the id of the fourth one.
+    for (key_index, count) in [(false, 40), (true, 40), (true, 4)] {
+        for [old_dir, new_dir] in [["/d0", "/d1"], ["/d1", "/d0"]] {
+            let options = options().key_index(key_index);
+            let (disk, older) = with_diverged_file(&options, count);
+            let newer = disk.read(&Path::new("/d0").join(FIRST)).unwrap().unwrap();
+            disk.lose(&Path::new("/d0").join(FIRST));
+            disk.lose(&Path::new("/d1").join(FIRST));
+            disk.write(&Path::new(old_dir).join(FIRST), &older);
+            disk.write(&Path::new(new_dir).join(FIRST), &newer);
+            check(&open(&disk, options.clone().read_only(true)).unwrap(), 0..count);
+            check(&open(&disk, options).unwrap(), 0..count);
+            let saved = Path::new(old_dir).with_extension("aside").join(FIRST);
+            assert_eq!(disk.read(&saved).unwrap(), Some(older));
         }
     }
 }
 
 #[test]
-fn an_old_file_with_a_truncated_record_stops_no_opening() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..3);
-    store.flush().unwrap();
-    let crashed = Arc::new(disk.crash(&mut || false));
-    append(&store, 100..101);
-    let older = disk.read(&Path::new("/d0").join(FIRST)).unwrap().unwrap();
-    append(&open(&crashed, bare_options()).unwrap(), 3..40);
-    crashed.write(&Path::new("/d1").join(FIRST), &older);
-    let opened = open(&crashed, bare_options());
-    known_fault("stale-segment-stops-an-opening", opened.is_ok());
-    assert_eq!(opened.unwrap_err().kind(), ErrorKind::Corrupt);
+fn an_opening_does_not_guess_between_two_files() {
+    let options = options().key_index(false);
+    let (disk, older) = with_diverged_file(&options, 4);
+    let old_file = Path::new("/d1").join(FIRST);
+    disk.write(&old_file, &older);
+    let error = open(&disk, options.clone()).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Corrupt);
+    assert!(error.message().contains("/d0") && error.message().contains("/d1"), "{error}");
+    disk.lose(&old_file);
+    check(&open(&disk, options).unwrap(), 0..4);
+}
+
+/// It may belong to another store.
+#[test]
+fn no_file_of_a_new_directory_is_set_aside_for_its_records() {
+    let (disk, older) = with_diverged_file(&options(), 40);
+    disk.write(&Path::new("/new").join(FIRST), &older);
+    assert_eq!(open(&disk, options().directory("/new")).unwrap_err().kind(), ErrorKind::Corrupt);
+    assert_eq!(disk.read(&Path::new("/new").join(FIRST)).unwrap(), Some(older));
 }
 
 /// Seed 12009985. The old file has all records, but only in the page cache.

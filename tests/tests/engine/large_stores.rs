@@ -8,7 +8,7 @@ use spanlog::read::{KeyQuery, PropertyFilter};
 use spanlog::{CursorOptions, Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, bare_options};
+use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, bare_options, check, options};
 
 /// No message gets older than a second before its flush. Without a thread that flushes, the
 /// throttle does not pause a writer but makes it flush, which a test can see without a real clock.
@@ -92,4 +92,37 @@ fn a_lookup_uses_only_the_index_files_of_its_time_range() {
         assert_eq!(store.query(TOPIC, "key", &query).unwrap().len(), expected);
         assert!(machine.disk.count(Operation::Map) - before <= files, "at {time_ms}");
     }
+}
+
+#[test]
+fn a_lookup_evicts_no_mappings_for_more_index_files_than_can_be_mapped() {
+    let machine = Machine::default();
+    let options = bare_options().segment_size(1 << 20).index_entries(Some(11)).index_slots(Some(4));
+    let store = machine.open(options.max_maps(8));
+    for number in 0..200 {
+        store.append(&Message::new(TOPIC, 0, b"").keys(&[&(number % 50).to_string()])).unwrap();
+    }
+    store.wait_keys_indexed().unwrap();
+    for key in 0..50 {
+        let before = machine.disk.count(Operation::Map);
+        assert_eq!(store.query(TOPIC, &key.to_string(), &KeyQuery::new()).unwrap().len(), 4);
+        assert!(machine.disk.count(Operation::Map) - before <= 2, "key {key}");
+    }
+}
+
+#[test]
+fn a_read_only_store_lists_no_directory_for_a_new_segment() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    append(&store, 0..30);
+    let disk = Arc::new(FaultDisk::new(machine.mem.clone()));
+    let options = bare_options().read_only(true);
+    let reader = Store::open_on(disk.clone(), machine.clock.clone(), ROOT, options).unwrap();
+    let before = disk.count(Operation::List);
+    append(&store, 30..200);
+    store.flush().unwrap();
+    reader.refresh().unwrap();
+    assert_eq!(disk.count(Operation::List), before);
+    assert_eq!(reader.segments().unwrap().len(), store.segments().unwrap().len());
+    check(&reader, 0..200);
 }

@@ -403,8 +403,12 @@ fn the_last_messages_of_a_queue_are_reported_as_torn_after_a_crash() {
     let torn = store.append(&Message::new("other", 0, b"")).unwrap().position;
     die(&machine, &store, Some(torn));
     for crashed in crashes(&machine) {
-        let losses = crashed.open(bare_options()).losses().unwrap();
-        known_fault("crash-hides-torn-messages", !losses.is_empty());
+        for read_only in [false, false, true] {
+            let store = crashed.open(bare_options().read_only(read_only));
+            let [loss] = &store.losses().unwrap()[..] else { panic!("{:?}", store.losses()) };
+            assert_eq!((loss.is_offline, loss.positions.start), (false, torn));
+            assert!(loss.to_string().starts_with("records that no queue has indexed"), "{loss}");
+        }
     }
 }
 

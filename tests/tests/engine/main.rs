@@ -6,6 +6,7 @@ mod adversarial;
 mod backfill;
 mod backups;
 mod bridges;
+mod broker_stores;
 mod capacity;
 mod clocks;
 mod corruption;

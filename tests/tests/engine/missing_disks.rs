@@ -8,7 +8,7 @@ use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
 use spanlog::report::Usage;
-use spanlog::{CursorOptions, ErrorKind, Message, Store};
+use spanlog::{CursorOptions, ErrorKind, Message, Options, Store};
 use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
@@ -258,15 +258,58 @@ fn an_older_registry_hides_no_segment() {
 /// Returns a closed store in which `/d1` has a cut, remains of a crash and a later segment. Also
 /// returns the number of messages.
 fn with_segment_moved_by_hand() -> (Arc<MemDisk>, u32) {
+    (with_moved_segment(&bare_options(), NOW_MS + 1, 2), 200)
+}
+
+/// Likewise. The later messages have the time `now_ms`, and `nth_back` selects the segment.
+fn with_moved_segment(options: &Options, now_ms: i64, nth_back: usize) -> Arc<MemDisk> {
+    let (mem, next) = with_records_after_the_end();
+    let disk = without(&mem, "/d1");
+    open(&disk, options.clone()).unwrap();
+    let store = open_at(&disk, options.clone(), now_ms).unwrap();
+    append(&store, next..200);
+    let path = store.segments().unwrap().into_iter().nth_back(nth_back).unwrap().path;
+    drop(store);
+    mem.rename(&path, &Path::new("/d1").join(path.file_name().unwrap())).unwrap();
+    mem
+}
+
+#[test]
+fn a_cut_hides_no_segment_whose_first_id_is_in_the_key_index() {
+    for (now_ms, nth_back) in [(NOW_MS - 1000, 2), (NOW_MS, 2), (NOW_MS, 0)] {
+        let mem = with_moved_segment(&bare_options(), now_ms, nth_back);
+        check(&open(&mem, bare_options()).unwrap(), 0..200);
+    }
+    for other in ["/d0", "/d2"] {
+        let mem = with_moved_segment(&bare_options(), NOW_MS, 2);
+        drop(open(&without(&mem, other), bare_options()).unwrap());
+        check(&open(&mem, bare_options()).unwrap(), 0..200);
+    }
+}
+
+#[test]
+fn a_cut_hides_no_later_segment_in_a_store_without_a_key_index() {
+    let options = bare_options().key_index(false);
+    for nth_back in [2, 0] {
+        let mem = with_moved_segment(&options, NOW_MS + 1, nth_back);
+        check(&open_at(&mem, options.clone(), NOW_MS + 2).unwrap(), 0..200);
+    }
+    let mem = with_moved_segment(&options, NOW_MS - 1000, 2);
+    known_fault("cut-hides-foreign-segments", open(&mem, options).is_ok());
+}
+
+#[test]
+fn the_remains_of_a_crash_stop_no_opening_after_a_broker_has_run_without_them() {
     let (mem, next) = with_records_after_the_end();
     let disk = without(&mem, "/d1");
     open(&disk, bare_options()).unwrap();
-    let store = open_at(&disk, bare_options(), NOW_MS + 1).unwrap();
-    append(&store, next..200);
-    let path = store.segments().unwrap().into_iter().nth_back(2).unwrap().path;
-    drop(store);
-    mem.rename(&path, &Path::new("/d1").join(path.file_name().unwrap())).unwrap();
-    (mem, 200)
+    let private = ["store", "marks"].map(|name| Path::new("/store/.spanlog").join(name));
+    let saved = private.clone().map(|path| mem.read(&path).unwrap().unwrap());
+    append(&open(&disk, bare_options()).unwrap(), next..200);
+    for (path, bytes) in private.iter().zip(saved) {
+        mem.write(path, &bytes);
+    }
+    check(&open(&mem, bare_options()).unwrap(), 0..200);
 }
 
 #[test]
@@ -281,11 +324,13 @@ fn a_cut_hides_no_segment_that_was_moved_by_hand() {
 
 #[test]
 fn a_segment_that_was_moved_by_hand_returns_to_a_running_store() {
-    let (mem, _) = with_segment_moved_by_hand();
+    let (mem, end) = with_segment_moved_by_hand();
     let disk = without(&mem, "/d1");
     let store = open(&disk, bare_options()).unwrap();
     bring_back(&disk, &store, "/d1");
-    known_fault("cut-hides-foreign-segments", numbers(&store, 0).is_ok());
+    check(&store, 0..end);
+    assert_eq!(files(mem.as_ref(), Path::new("/d1.aside")).len(), 1);
+    check(&open(&Arc::new(mem.kill()), bare_options()).unwrap(), 0..end);
 }
 
 #[test]

@@ -609,12 +609,14 @@ fn closing_removes_the_keys_of_messages_that_a_crash_has_taken() {
     }
 }
 
-#[test]
-fn a_reader_does_not_follow_the_writer_into_a_truncated_file() {
-    // It had listed the segments before the writer began the next one elsewhere (seed 21000711).
+fn append_bytes(store: &Store, len: usize) -> spanlog::Result<spanlog::Receipt> {
+    store.append(&Message::new(TOPIC, 0, &vec![1; len]))
+}
+
+/// Returns the disks after a crash. Recovery will cut off the second segment, but cannot delete it.
+fn with_file_to_truncate() -> Arc<MemDisk> {
     let mem = Arc::new(MemDisk::new());
     let store = open(&mem, options()).unwrap();
-    let append_bytes = |store: &Store, len| store.append(&Message::new(TOPIC, 0, &vec![1; len]));
     append_bytes(&store, 2500).unwrap();
     let first = store.segments().unwrap().remove(0).path;
     let unfinished = mem.read(&first).unwrap().unwrap();
@@ -623,8 +625,34 @@ fn a_reader_does_not_follow_the_writer_into_a_truncated_file() {
     let mem = Arc::new(mem.kill());
     mem.write(&first, &unfinished);
     mem.set_read_only(second.parent().unwrap(), true);
+    mem
+}
+
+#[test]
+fn a_reader_does_not_enter_a_file_that_is_truncated_during_its_refresh() {
+    let mem = with_file_to_truncate();
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    let reader = open(&disk, options().read_only(true)).unwrap();
+    let opening_watermarks = disk.pause(Operation::Open);
+    thread::scope(|scope| {
+        let refreshing = scope.spawn(|| reader.refresh());
+        opening_watermarks.wait();
+        let reading_next_file = disk.pause(Operation::Read);
+        opening_watermarks.wait();
+        reading_next_file.wait();
+        let appended = open(&mem, options()).and_then(|writer| append_bytes(&writer, 2000));
+        reading_next_file.wait();
+        refreshing.join().unwrap().unwrap();
+        assert_eq!(reader.watermarks().unwrap().appended, appended.unwrap().end);
+    });
+}
+
+#[test]
+fn a_reader_does_not_follow_the_writer_into_a_truncated_file() {
+    // It had listed the segments before the writer began the next one elsewhere (seed 21000711).
+    let mem = with_file_to_truncate();
     let writer = open(&mem, options()).unwrap();
-    assert!(mem.stat(&second).unwrap().is_some());
+    assert!(mem.stat(Path::new("/d1/00000000000000004096")).unwrap().is_some());
 
     let early_reader = open(&mem, options().read_only(true)).unwrap();
     let disk = Arc::new(FaultDisk::new(mem));

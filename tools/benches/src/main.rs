@@ -15,6 +15,7 @@ mod instructions;
 mod jobs;
 mod latency;
 mod load;
+mod long_log;
 mod operations;
 mod protocol;
 mod reopen;
@@ -54,6 +55,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("pending", scale::pending),
     ("waiter", scale::waiter),
     ("delays", scale::delays),
+    ("long_log", long_log::measure),
     ("disks", disks::measure),
     ("idle", operations::idle),
     ("cold_read", operations::cold_read),

@@ -6,8 +6,8 @@
 //! is replaced, which shows that it has none of the later ones.
 //!
 //! Cuts are numbered, and the manifests say which were applied. So an older copy of the registry
-//! does not hide the segments that the directory has got since. Nor does a cut hide a file that the
-//! log lacks, and whose records are newer than the cut.
+//! does not hide the segments that the directory has got since. Nor does a cut hide a segment that
+//! the log lacks: see `engine/cuts.rs`.
 
 use super::aside::set_aside;
 use super::change::ChangeGuard;
@@ -20,10 +20,9 @@ use crate::base::offsets::Position;
 use crate::directory::registry::NO_QUEUE_FILES;
 use crate::disk::{Access, Disk, EntryKind, HEAD_BYTES};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::SegmentLocation;
 use crate::files::segment::name::parse_segment_file;
-use crate::files::segment::{RecordBuffer, SegmentLocation};
 use crate::options::Role;
-use crate::record::Content;
 
 /// Cuts the missing directories at `end`, without saving that. Requires: the log ends there.
 pub(crate) fn cut_missing(directories: &Directories, end: Position) {
@@ -75,50 +74,11 @@ pub(crate) fn drop_outdated_cuts(
     Ok(is_continued)
 }
 
-/// Exempts the segments from the cuts that another program has put into their directories since.
-/// Returns true if there are any.
-pub(crate) fn exempt_later_segments(
-    directories: &Directories,
-    inventory: &Inventory,
-    saved: &SavedWatermarks,
-) -> Result<bool> {
-    let registry = directories.registry();
-    let disk = directories.disk.as_ref();
-    let mut has_any = false;
-    for found in &inventory.cut {
-        let base = found.base;
-        let next = inventory.segments.iter().find(|other| base <= other.base);
-        let is_lacking = saved.start <= base
-            && next.map_or(base < saved.flushed, |next| base < next.base)
-            && registry.missing_with(base).is_empty()
-            && !registry.is_bridged(base)
-            && !registry.lost.iter().chain(&registry.doubtful).any(|one| one.contains(&base.get()))
-            && !saved.has_failed(found.directory, base);
-        if !is_lacking || found.len != registry.segment_len {
-            continue;
-        }
-        let Some(store_ms) = first_store_ms(disk, found)? else { continue };
-        let next_ms = next.map_or(Ok(None), |next| first_store_ms(disk, next))?;
-        // The remains of the crash seem new if the clock was set back, but then too new.
-        if store_ms > next_ms.unwrap_or_else(|| directories.clock().now_ms()) {
-            continue;
-        }
-        for row in &mut directories.drives.state.lock().registry.directories {
-            // The number of a cut is at least its time.
-            if row.id == found.directory && (1..store_ms.unsigned_abs()).contains(&row.cut_number) {
-                row.exempt_from_cut.push(base);
-                has_any = true;
-            }
-        }
-    }
-    Ok(has_any)
-}
-
-fn first_store_ms(disk: &dyn Disk, found: &SegmentLocation) -> Result<Option<i64>> {
-    let map = disk.open(&found.path, Access::Read)?.map(Access::Read)?;
-    match RecordBuffer::default().classify(&map, 0..found.len, found.base.get())? {
-        Content::Record(view) => Ok(Some(view.store_ms())),
-        _ => Ok(None),
+/// Exempts a file from the cut of its directory, until the store is closed.
+pub(crate) fn exempt_from_cut(directories: &Directories, found: &SegmentLocation) {
+    let rows = &mut directories.drives.state.lock().registry.directories;
+    for row in rows.iter_mut().filter(|row| row.id == found.directory) {
+        row.exempt_from_cut.push(found.base);
     }
 }
 

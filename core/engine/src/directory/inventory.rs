@@ -38,7 +38,7 @@ pub struct Inventory {
     /// Files that were missing after a crash, and have to be sealed before they are used.
     pub(crate) unsealed: Vec<SegmentLocation>,
     /// Files that the cuts of their directories hide.
-    pub(super) cut: Vec<SegmentLocation>,
+    pub(crate) cut: Vec<SegmentLocation>,
     /// Segments before the start of the log. Retention deleted them while their directory was
     /// offline.
     pub(crate) deleted: Vec<SegmentLocation>,
@@ -72,6 +72,39 @@ impl Inventory {
         duplicates.map(|fault| fault.found.base).collect()
     }
 
+    /// Returns the pairs of different files that are the only ones for their position.
+    pub(crate) fn rivals(&self) -> Vec<[SegmentLocation; 2]> {
+        let mut pairs = Vec::new();
+        for Fault { found, .. } in self.faults.iter().filter(|fault| fault.is_duplicate) {
+            let count = self.faults.iter().filter(|fault| fault.found.base == found.base).count();
+            let has_prefix = self.prefixes.iter().any(|one| one.prefix.range.start == found.base);
+            if let Some(listed) = self.segments.iter().find(|listed| listed.base == found.base)
+                && count == 1
+                && !has_prefix
+            {
+                pairs.push([listed.clone(), found.clone()]);
+            }
+        }
+        pairs
+    }
+
+    /// Makes one of two [`Inventory::rivals`] the segment, and the other one redundant.
+    pub(crate) fn prefer(
+        &mut self,
+        disk: &dyn Disk,
+        directories: &[Directory],
+        winner: SegmentLocation,
+        loser: SegmentLocation,
+    ) {
+        self.faults.retain(|fault| fault.found.base != winner.base);
+        let listed = self.segments.iter_mut().find(|listed| listed.base == winner.base);
+        *listed.expect("one of them is listed") = winner;
+        self.redundant.push(loser.path.clone());
+        if is_fixed(disk, directories, &loser) {
+            self.fixed.push(loser);
+        }
+    }
+
     /// Lists the segments in the online ones of `directories`. Invalid files are in
     /// [`Inventory::faults`].
     pub(crate) fn collect(
@@ -102,10 +135,7 @@ impl Inventory {
         let Self { segments, failed_segments, .. } = &mut inventory;
         inventory.prefixes =
             take_prefixes(disk, directories, segments, failed_segments, saved, abandoned)?;
-        let is_fixed = |found: &SegmentLocation| {
-            let mut rows = directories.iter().filter(|row| row.id == found.directory);
-            rows.any(|row| row.role == Role::ReadOnly || disk.is_read_only(&row.path))
-        };
+        let is_fixed = |found: &SegmentLocation| is_fixed(disk, directories, found);
         unneeded.extend(inventory.resolve_duplicates(disk, is_fixed)?);
         inventory.redundant = unneeded.iter().map(|found| found.path.clone()).collect();
         inventory.fixed = unneeded.into_iter().filter(is_fixed).collect();
@@ -362,6 +392,12 @@ impl Inventory {
     }
 }
 
+/// Returns true if a file has to stay, because its directory or its disk is read-only.
+fn is_fixed(disk: &dyn Disk, directories: &[Directory], found: &SegmentLocation) -> bool {
+    let mut rows = directories.iter().filter(|row| row.id == found.directory);
+    rows.any(|row| row.role == Role::ReadOnly || disk.is_read_only(&row.path))
+}
+
 /// Deletes segment files that a killed process created but had not named yet. They only exist on
 /// file systems without support for unnamed files, and each occupies the space of a segment.
 pub fn remove_unnamed_files(disk: &dyn Disk, dir: &Path) -> Result<()> {
@@ -436,6 +472,7 @@ fn select_duplicate(
                 other.path.display()
             );
             let error = Error::new(ErrorKind::Corrupt, text).at(&kept.path);
+            let error = error.with_advice("move the wrong one out of its directory");
             let error = error.with_offset(kept.base.get());
             Ok(Err(Fault { found: other, error, expected_len: None, is_duplicate: true }))
         }

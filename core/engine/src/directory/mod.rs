@@ -80,7 +80,7 @@ pub(crate) use allocate::Limit;
 pub(crate) use aside::list_aside;
 pub(crate) use change::ChangeGuard;
 pub(crate) use cut::{
-    apply_cuts, cut_missing, drop_applied_cuts, drop_outdated_cuts, exempt_later_segments,
+    apply_cuts, cut_missing, drop_applied_cuts, drop_outdated_cuts, exempt_from_cut,
 };
 pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending, call_limit};
@@ -100,3 +100,4 @@ pub(crate) use saved::SavedFiles;
 pub(crate) use segment_reserve::SegmentReserve;
 pub(crate) use space::Meter;
 pub(crate) use stale::ValidEnds;
+pub(crate) use watching::find_next_segment;

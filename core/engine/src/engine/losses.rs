@@ -109,9 +109,7 @@ impl<'a> LossList<'a> {
         ranges.extend(describe(engine, &lost)?);
         if whole < ranges.len() {
             let mut claimed = OffsetSet::default();
-            ranges.iter_mut().for_each(|range| claimed.claim(range));
-            let backfill_end = backfill_end(&engine.queues);
-            ranges.retain(|range| !range.is_announced() || range.positions.start < backfill_end);
+            ranges.retain_mut(|range| range.keep_after(|range| claimed.claim(range)));
             ranges.sort_by_key(|range| range.positions.start);
         }
         let partial = ranges.iter().filter(|range| range.is_partial());
@@ -152,18 +150,18 @@ pub(crate) fn record_fillers(
         claimed.claim(&mut range);
     }
     let expired = engine.directories.registry().expired_positions();
-    for range in &mut ranges {
-        if without(std::slice::from_ref(&range.positions), &expired).is_empty() {
-            claimed.claim(range);
-        }
-    }
+    ranges.retain_mut(|range| {
+        let is_expired = without(std::slice::from_ref(&range.positions), &expired).is_empty();
+        !is_expired || range.keep_after(|range| claimed.claim(range))
+    });
     let mut described = describe(engine, filled)?;
     for (range, known) in described.iter_mut().zip(known) {
         // A queue does not show what is missing before its first entry.
         let names: BTreeSet<_> = range.runs.iter().map(|(name, _)| Arc::clone(name)).collect();
         range.runs.extend(known.runs.into_iter().filter(|(name, _)| !names.contains(name)));
     }
-    for range in described {
+    // The fillers of the others replace no message.
+    for range in described.into_iter().filter(|range| !range.runs.is_empty()) {
         ranges.push(MissingRange { bytes: 0, ..range });
     }
     list.known.ranges = Some(Arc::new(ranges));
@@ -182,14 +180,14 @@ pub fn announce_fillers(disk: &dyn Disk, root: &Path, positions: Range<Position>
     disk.replace(&path, &encode_losses(&ranges))
 }
 
-/// Returns the ranges in the file, including the messages of those that were only announced.
+/// Returns the ranges in the file, and asks the queues about those without messages.
 fn read_described(engine: &Engine) -> Result<Vec<MissingRange>> {
     let mut ranges = read_losses(engine)?;
-    let announced = ranges.iter().filter(|range| range.is_announced());
-    let announced = joined(announced.map(|range| range.positions.clone()).collect());
+    let unindexed = ranges.iter().filter(|range| range.is_unindexed());
+    let unindexed = joined(unindexed.map(|range| range.positions.clone()).collect());
     // A gap without runs may have been saved during a backfill.
     ranges.retain(|range| !range.runs.is_empty());
-    for range in describe(engine, &announced)? {
+    for range in describe(engine, &unindexed)? {
         ranges.push(MissingRange { bytes: 0, ..range });
     }
     Ok(ranges)
@@ -319,7 +317,7 @@ pub fn assigned_end(engine: &Engine, queue: &ConsumeQueue) -> Result<QueueOffset
 /// Returns the messages of a range with segments that have no index entry, if there are any.
 /// Those that have one are restored, or are found in the gaps that remain.
 fn remainder(engine: &Engine, range: MissingRange) -> Result<Option<MissingRange>> {
-    if range.positions.start < backfill_end(&engine.queues) {
+    if range.is_unindexed() || range.positions.start < backfill_end(&engine.queues) {
         return Ok(Some(range).filter(MissingRange::is_partial));
     }
     let mut runs = Vec::new();

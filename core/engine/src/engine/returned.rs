@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::Engine;
 use super::background::Checkpointer;
 use super::bridges::unsealed_file;
+use super::cuts::KnownLog;
 use super::losses::{LossList, announce_return, offline_gaps};
 use super::torn::{give_up_torn, take_back_prefix};
 use crate::base::offsets::Position;
@@ -16,6 +17,7 @@ use crate::disk::{Entry, EntryKind};
 use crate::error::Result;
 use crate::files::segment::name::{is_moving, parse_segment_file, segment_name};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentLocation};
+use crate::index::membership::Indexes;
 use crate::log::{BadSectors, LogState, Purpose};
 
 /// The key index is rebuilt if each lookup would have to read more of the log.
@@ -136,9 +138,11 @@ fn unknown_segments(
     if log.status.is(LogState::EndMissing) {
         return None;
     }
+    claim_hidden_files(engine, directory, entries).ok()?;
     let snapshot = log.snapshot();
     let is_unlisted = engine.directories.drives().is_unlisted(id);
     let registry = engine.directories.registry();
+    let directory = registry.find(id)?;
     let mut known = BTreeSet::new();
     let mut unknown = Vec::new();
     for entry in entries.iter().filter(|entry| entry.kind == EntryKind::File) {
@@ -179,6 +183,26 @@ fn unknown_segments(
     let mut expected = snapshot.segments().iter().filter(|segment| segment.directory() == id);
     let is_complete = expected.all(|one| known.contains(&one.base()) && one.end() <= log.flushed());
     if is_complete { Some(unknown) } else { None }
+}
+
+/// Exempts the segments of the log among the `entries` of a directory from its cut.
+fn claim_hidden_files(engine: &Engine, directory: &Directory, entries: &[Entry]) -> Result<()> {
+    let mut log = KnownLog {
+        directories: &engine.directories,
+        segments: &engine.log.snapshot(),
+        durable: engine.log.start()..engine.log.flushed(),
+        indexes: Indexes::new(&engine.queues, &engine.keys),
+    };
+    for entry in entries.iter().filter(|entry| entry.kind == EntryKind::File) {
+        if let Some(base) = parse_segment_file(&entry.name)
+            && directory.is_cut(base)
+            && !engine.log.saved.has_failed(directory.id, base)
+        {
+            let path = directory.path.join(&entry.name);
+            log.claim(&SegmentLocation::of(entry, base, path, directory.id))?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns true if the log can keep using the old file of an interrupted move.

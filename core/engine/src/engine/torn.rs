@@ -100,7 +100,10 @@ fn give_up(engine: &Engine, torn: &Range<Position>) -> Result<()> {
     remove_entries(engine, &range)?;
     let mut list = LossList::lock(engine);
     let mut ranges = list.ranges(&lost_gaps(engine))?.to_vec();
-    if ranges.iter().all(|known| known.runs != lost.runs) {
+    let is_listed = |known: &MissingRange| {
+        known.runs == lost.runs && (!known.runs.is_empty() || known.positions == *torn)
+    };
+    if !ranges.iter().any(is_listed) {
         log::error!("positions {}..{} have never reached their disk", torn.start, torn.end);
         ranges.push(MissingRange { positions: torn.clone(), bytes: 0, ..lost });
     }

@@ -37,7 +37,8 @@ pub struct Loss {
     pub positions: Range<Position>,
     /// Number of bytes of the missing segments. A segment that was restored in part does not count.
     pub bytes: u64,
-    /// Number of missing messages.
+    /// Number of missing messages. After a crash, it lacks unflushed ones that were the last of
+    /// their queues, and may then be 0.
     pub messages: u64,
     /// Store time of a message just before the missing ones, in milliseconds since 1970, if there
     /// is one.
@@ -81,6 +82,13 @@ pub struct Restoration {
 }
 
 impl Loss {
+    /// Returns true if records are lost of which no message is known.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unindexed(&self) -> bool {
+        self.messages == 0 && self.bytes == 0
+    }
+
     /// Combines ranges, of which there is at least one, into a loss without times. It omits the
     /// offsets of each queue below `deleted`.
     #[doc(hidden)]
@@ -117,7 +125,11 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = if self.is_offline { "offline" } else { "lost" };
         let verb = if self.messages == 1 { "message is" } else { "messages are" };
-        write!(f, "{} {verb} {state}", self.messages)?;
+        if self.is_unindexed() {
+            write!(f, "records that no queue has indexed are {state}")?;
+        } else {
+            write!(f, "{} {verb} {state}", self.messages)?;
+        }
         for (at, queue) in self.queues.iter().take(NAMED_QUEUES).enumerate() {
             let LostMessages { topic, queue, offsets, .. } = queue;
             let separator = if at == 0 { ":" } else { "," };

@@ -6,4 +6,5 @@ pub mod condition;
 pub mod consume_queue;
 pub(crate) mod indexer;
 pub mod key_index;
+pub(crate) mod membership;
 pub mod missing;

@@ -142,9 +142,11 @@ impl<'a> Mirror<'a> {
         if ranges.is_empty() {
             return Ok(());
         }
-        for range in &mut ranges {
-            range.runs.retain(|(name, _)| name.0 != queue.topic() || name.1 != queue.id());
-        }
+        ranges.retain_mut(|range| {
+            range.keep_after(|range| {
+                range.runs.retain(|(name, _)| name.0 != queue.topic() || name.1 != queue.id());
+            })
+        });
         list.known.ranges = Some(Arc::new(ranges));
         list.save()
     }

@@ -1,7 +1,7 @@
 //! Reading a store while another process writes to it.
 //!
 //! The processes do not communicate. The reader finds new records by their checksums after the last
-//! known record, new segments by listing the directories, and deleted segments by the saved
+//! known record, new segments by their names or a listing, and deleted segments by the saved
 //! watermarks, which the writer updates before it deletes a file.
 //!
 //! A mapping keeps the space of a deleted file, so the reader releases the mappings of deleted
@@ -19,9 +19,10 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::watermark::Published;
 use crate::directory::{
-    Directories, SavedWatermarks, ValidEnds, drop_applied_cuts, read_registry, registry_path,
+    Directories, SavedWatermarks, ValidEnds, drop_applied_cuts, find_next_segment, read_registry,
+    registry_path,
 };
-use crate::disk::is_not_found;
+use crate::disk::{is_not_found, ok_unless_exhausted};
 use crate::engine::Engine;
 use crate::engine::background::{Next, Workers};
 use crate::engine::bridges::bridged_end;
@@ -504,16 +505,17 @@ impl ReadOnlyView {
         let flushed = saved.flushed;
         let mut count = 0;
         let limit = self.acknowledged()?;
+        let mut reread = None;
         loop {
             // A failed file may have truncated records. If the writer has reached its position,
             // only a new listing has the file in which the log continues.
             let position = seen.scan.position();
-            if self.next_failed_base(saved, position) == Some(position) {
+            if self.begins_failed_file(reread.as_ref().unwrap_or(saved), position) {
                 self.find_segments(seen, self.engine.log.start())?;
             }
-            let failed_base = self.next_failed_base(saved, position + 1);
+            let next_base = self.next_base(position).unwrap_or(Position::MAX_STORED);
             let scan = &mut seen.scan;
-            scan.set_limit(Published::until(failed_base.unwrap_or(limit).min(limit)));
+            scan.set_limit(Published::until(next_base.min(limit)));
             let scanned = scan.run(&mut |view| {
                 self.engine.queues.apply(&view);
                 count += 1;
@@ -533,12 +535,17 @@ impl ReadOnlyView {
             if scan.position() >= limit {
                 return Ok(());
             }
-            if Some(scan.position()) == failed_base {
+            if scan.position() >= next_base {
+                // The writer may have recovered the store since the watermarks were read.
+                reread = self.saved_watermarks()?;
+                continue;
+            }
+            if stop == StopReason::LastSegment && self.follow_roll(seen)? {
                 continue;
             }
             // Durable records after the last one read are in another file: the segment was moved,
             // or its file was replaced.
-            let continues = stop == StopReason::LastSegment || flushed > scan.position();
+            let continues = stop == StopReason::LastSegment || flushed > seen.scan.position();
             if !continues {
                 return Ok(());
             }
@@ -552,12 +559,42 @@ impl ReadOnlyView {
         }
     }
 
-    /// Returns the first base from `position` on whose known file is marked as failed.
-    fn next_failed_base(&self, saved: &SavedWatermarks, position: Position) -> Option<Position> {
+    /// Returns true if a known file begins at `position`, and is marked as failed.
+    fn begins_failed_file(&self, saved: &SavedWatermarks, position: Position) -> bool {
         let snapshot = self.engine.log.snapshot();
-        let later = snapshot.segments().iter().rev().take_while(|one| one.base() >= position);
-        let failed = later.filter(|one| saved.has_failed(one.directory(), one.base()));
-        failed.map(|one| one.base()).min()
+        let segment = snapshot.find(position).filter(|segment| segment.base() == position);
+        segment.is_some_and(|segment| saved.has_failed(segment.directory(), position))
+    }
+
+    /// Returns the base of the first known segment that begins after `position`.
+    fn next_base(&self, position: Position) -> Option<Position> {
+        let snapshot = self.engine.log.snapshot();
+        let later = snapshot.overlapping(position..Position::MAX_STORED).iter();
+        later.map(|segment| segment.base()).find(|base| *base > position)
+    }
+
+    /// Adds the segment that follows the last one, if its name finds it. A listing would cost as
+    /// much as the log is long. Returns true if it did.
+    fn follow_roll(&self, seen: &mut Seen) -> Result<bool> {
+        let log = &self.engine.log;
+        let base = seen.scan.position();
+        let Some(last) = log.snapshot().last().cloned().filter(|last| last.end() == base) else {
+            return Ok(false);
+        };
+        let directories = &self.engine.directories;
+        let Some(found) = ok_unless_exhausted(find_next_segment(directories, base))?.flatten()
+        else {
+            return Ok(false);
+        };
+        // The writer may have grown or ended it.
+        if let Ok(bytes) = last.open_privately().and_then(|file| file.allocated_bytes()) {
+            last.set_allocated_bytes(bytes.min(last.len_bytes()));
+        }
+        // The list is copied unless the scan lets go of it first.
+        seen.scan = Scan::new(SegmentList::default(), base);
+        log.segments.write().push(directories.segment(found));
+        seen.scan = Scan::new(log.snapshot(), base);
+        Ok(true)
     }
 
     /// Makes everything before `end` visible to readers.

@@ -6,6 +6,8 @@
 //! changes none.
 
 mod bridge;
+mod broker;
+mod disputed;
 mod first_use;
 mod gaps;
 mod keys;

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use super::broker::adopt_queues;
 use super::gaps::{allow_gaps, end_at_unknown_gap, index_until_gap, settle_end};
 use super::new_root::restore_checkpoint;
 use super::offsets::former_starts;
@@ -397,6 +398,7 @@ impl Survey {
         load: &dyn Fn(&Arc<Engine>) -> Result<T>,
     ) -> Result<Opened<T>> {
         // Replay the log into the queues, from the offset table if that is valid.
+        adopt_queues(&mut self)?;
         let restored = self.restore_queues()?;
         let is_restored = restored.is_some();
         let mut bridge = Bridge::plan(&self, restored)?;

@@ -92,7 +92,7 @@ impl Survey {
     /// Returns true if the last record in the offset table still ends where the table says. Another
     /// program may have truncated the log and appended to it since. If the record may be offline or
     /// was lost, the table is trusted.
-    fn fits(&self, offset_table: &OffsetTable) -> Result<bool> {
+    pub(super) fn fits(&self, offset_table: &OffsetTable) -> Result<bool> {
         let start = self.first_base();
         if offset_table.position == start {
             return Ok(true);

@@ -5,12 +5,13 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use super::disputed::settle_disputed_files;
 use crate::base::offsets::Position;
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
-    drop_applied_cuts, drop_outdated_cuts, exempt_later_segments, holds_segments, is_lost,
-    manifest_watermarks, read_registry, refuse_dledger_root, refuse_segment_directory,
-    set_manifest_start, split_lists, with_reserve, write_registry,
+    drop_applied_cuts, drop_outdated_cuts, holds_segments, is_lost, manifest_watermarks,
+    read_registry, refuse_dledger_root, refuse_segment_directory, set_manifest_start, split_lists,
+    with_reserve, write_registry,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -282,6 +283,8 @@ impl Survey {
             registry => registry?,
         };
         let has_no_registry = registry.is_none();
+        let rows = registry.iter().flat_map(|known| &known.directories);
+        let registered: Vec<_> = rows.map(|row| row.id).collect();
         let budget = Budget::new(options.max_maps);
         let directories = Directories::find(disk, clock, &budget, root, options, registry)?;
         drop_applied_cuts(&directories);
@@ -302,8 +305,7 @@ impl Survey {
         }
         set_manifest_start(&directories, known.as_ref().map_or(Position::ZERO, |one| one.start));
         if let Some(saved) = &watermarks
-            && (drop_outdated_cuts(&directories, &inventory, saved)?
-                || exempt_later_segments(&directories, &inventory, saved)?)
+            && drop_outdated_cuts(&directories, &inventory, saved)?
         {
             inventory = directories.inventory(Some(saved))?;
         }
@@ -347,6 +349,7 @@ impl Survey {
             directories: Arc::new(directories),
             inventory,
         };
+        settle_disputed_files(&mut survey, &registered)?;
         survey.partial = awaits_files(&survey) || options.allow_offline && survey.lacks_segments();
         Ok(survey)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
-use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;

@@ -21,7 +21,7 @@ pub struct Directory {
     pub cut: Option<Position>,
     /// The number of its latest cut, even if that was applied, or 0. Each cut has a higher one.
     pub cut_number: u64,
-    /// The bases of its files that are newer than the cut, as the opening has found.
+    /// The bases of its files that were found to be segments of the log despite the cut.
     pub exempt_from_cut: Vec<Position>,
     /// Whether this is the store's root, which contains the consume queues and no segments.
     /// `clean_on` and `refuse_on` do not apply to it: its disk triggers cleaning and refusal by

@@ -237,6 +237,11 @@ impl Segment {
         self.map.lock().is_some()
     }
 
+    /// Returns false if a mapping would evict another one. With many files, each read would.
+    pub(crate) fn is_cheap_to_map(&self) -> bool {
+        !self.budget.is_exhausted() || self.is_mapped()
+    }
+
     /// Returns true if the file may be modified.
     #[must_use]
     pub(crate) fn is_writable(&self) -> bool {
@@ -370,7 +375,12 @@ impl Segment {
     /// # Errors
     /// The same as [`Segment::map`], except for `Full`.
     pub fn map_privately(&self) -> Result<Arc<Map>> {
-        self.open_file(Access::Read)?.map(Access::Read)
+        self.open_privately()?.map(Access::Read)
+    }
+
+    /// Opens the file for reading. The segment does not keep it open.
+    pub(crate) fn open_privately(&self) -> Result<Arc<dyn File>> {
+        self.open_file(Access::Read)
     }
 
     /// Returns the file. It stays open until [`Segment::close_file`] is called, unless the segment
@@ -401,7 +411,7 @@ impl Segment {
         Ok(file)
     }
 
-    /// Opens the file for reading, whatever its length is now. The segment does not keep it open.
+    /// Like [`Segment::open_privately`], whatever the length of the file is now.
     pub(crate) fn open_as_it_is(&self) -> Result<Arc<dyn File>> {
         match self.open_file(Access::Read) {
             Err(error) if error.kind() == ErrorKind::Corrupt => {

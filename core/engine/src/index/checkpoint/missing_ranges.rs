@@ -28,9 +28,18 @@ pub struct MissingRange {
 }
 
 impl MissingRange {
-    /// Returns true if only the consume queues can tell which messages its fillers have replaced.
-    pub(crate) fn is_announced(&self) -> bool {
+    /// Returns true if fillers have replaced records of which no message is known. After a crash,
+    /// nothing shows those that were the last ones of their queues.
+    #[must_use]
+    pub fn is_unindexed(&self) -> bool {
         self.is_partial() && self.runs.is_empty()
+    }
+
+    /// Lets `remove` take messages from the range. Returns false if nothing is left to list.
+    pub(crate) fn keep_after(&mut self, remove: impl FnOnce(&mut Self)) -> bool {
+        let was_unindexed = self.is_unindexed();
+        remove(self);
+        was_unindexed || !self.is_unindexed()
     }
 
     /// Returns true if the range has segments that lack some of their messages.

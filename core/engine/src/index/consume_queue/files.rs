@@ -199,15 +199,10 @@ impl EntryFiles {
     fn file_of(&self, offset: u64) -> Result<Option<EntryFile>> {
         let snapshot = self.snapshot();
         let segment = snapshot.find(Position::new(offset * INDEX_ENTRY_BYTES));
-        let Some(segment) = segment.filter(|segment| self.may_map(segment)) else {
+        let Some(segment) = segment.filter(|segment| segment.is_cheap_to_map()) else {
             return Ok(None);
         };
         Ok(Some(EntryFile { map: segment.map()?, segment: Arc::clone(segment) }))
-    }
-
-    /// Returns false if a mapping would evict another one. With many queues, each read would.
-    fn may_map(&self, segment: &Segment) -> bool {
-        !self.storage.budget.is_exhausted() || segment.is_mapped()
     }
 
     /// Lists the files. Their directory need not exist. The names of the files from offset
@@ -383,8 +378,26 @@ impl EntryFiles {
         }
     }
 
+    /// Returns the offsets of the last three files, in which a broker looks for the end of a queue.
+    pub(super) fn last_offsets(&self) -> Range<u64> {
+        let (first, end) = self.covered();
+        end.saturating_sub(3 * self.file_len() / INDEX_ENTRY_BYTES).max(first)..end
+    }
+
+    /// Returns the offset after the last written entry of the last files, or else their first one.
+    pub(crate) fn written_end(&self) -> Result<u64> {
+        let offsets = self.last_offsets();
+        let mut end = offsets.start;
+        self.visit(offsets.start, offsets.end, &mut |offset, entry| {
+            if entry.is_some() {
+                end = offset + 1;
+            }
+        })?;
+        Ok(end)
+    }
+
     /// Returns the entry at `offset`, or `None` if it was never written.
-    pub(super) fn get(&self, offset: u64) -> Result<Option<IndexEntry>> {
+    pub(crate) fn get(&self, offset: u64) -> Result<Option<IndexEntry>> {
         let mut entry = None;
         self.visit(offset, offset + 1, &mut |_, found| entry = found)?;
         Ok(entry)
@@ -427,7 +440,7 @@ impl EntryFiles {
             };
             offset = offset.max(segment.base().get() / INDEX_ENTRY_BYTES);
             let stop = to.min(segment.end().get() / INDEX_ENTRY_BYTES);
-            if !self.may_map(segment) {
+            if !segment.is_cheap_to_map() {
                 offset = self.visit_unmapped(offset, stop, visit)?;
                 continue;
             }

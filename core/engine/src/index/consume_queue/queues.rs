@@ -196,6 +196,11 @@ impl Queues {
         self.batch_topics.contains(topic)
     }
 
+    /// Returns true if RocketMQ keeps batch queues for any topic.
+    pub(crate) fn has_batch_topics(&self) -> bool {
+        !self.batch_topics.is_empty()
+    }
+
     /// Locks the store times of the applied records.
     pub(crate) fn times(&self) -> MutexGuard<'_, Times> {
         self.times.lock()
@@ -606,10 +611,17 @@ fn steps_back(files: &EntryFiles, offset: u64) -> Result<bool> {
 /// successors is corrupt.
 fn last_end(files: &EntryFiles) -> Result<Position> {
     let (first, end) = files.covered();
+    match last_end_in(files, files.last_offsets())? {
+        Position::ZERO => last_end_in(files, first..end),
+        found => Ok(found),
+    }
+}
+
+fn last_end_in(files: &EntryFiles, offsets: Range<u64>) -> Result<Position> {
     let segment_len = files.segment_len();
     let mut last = Position::ZERO;
     let mut latest = [Position::ZERO; 2];
-    files.visit(first, end, &mut |_, entry| {
+    files.visit(offsets.start, offsets.end, &mut |_, entry| {
         if let Some(entry) = entry
             && !entry.is_filler()
         {

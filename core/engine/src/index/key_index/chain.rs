@@ -4,16 +4,33 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
-use crate::disk::Map;
+use crate::disk::{File, Map};
 use crate::error::{Error, Result};
-use crate::index::key_index::file::{IndexFile, SLOT_BYTES};
+use crate::index::key_index::file::{IndexFile, SLOT_BYTES, Words};
+
+/// An index file that is open for one chain.
+#[derive(Debug)]
+enum Opened {
+    Mapped(Arc<Map>),
+    /// A lookup visits all files, of which a long log has more than can be mapped.
+    Unmapped(Arc<dyn File>),
+}
+
+impl Opened {
+    fn words(&self) -> Words<'_> {
+        match self {
+            Self::Mapped(map) => Words::Mapped(map),
+            Self::Unmapped(file) => Words::Unmapped(file.as_ref()),
+        }
+    }
+}
 
 /// Follows the chain of a slot. Each step leads to an entry with a lower number, so the chain
 /// always ends, even in a corrupt file.
 #[derive(Debug)]
 pub(crate) struct KeyChain {
     file: Arc<IndexFile>,
-    map: Arc<Map>,
+    opened: Opened,
     hash: u32,
     /// The next entry to read; 0 at the end of the chain.
     next: u32,
@@ -29,12 +46,20 @@ impl KeyChain {
     /// # Errors
     /// `Corrupt` if the slot is invalid.
     pub(super) fn of(file: Arc<IndexFile>, hash: u32) -> Result<Self> {
-        let map = file.segment.map()?;
+        let is_full = file.count.load(Ordering::Acquire) >= file.shape.entries;
+        let opened = if is_full && !file.segment.is_cheap_to_map() {
+            Opened::Unmapped(file.segment.open_privately()?)
+        } else {
+            Opened::Mapped(file.segment.map()?)
+        };
         let at = file.shape.slot_at(file.shape.slot_of(hash));
-        map.make_resident(at..at + SLOT_BYTES)?;
-        let next = {
+        if let Opened::Mapped(map) = &opened {
+            // The writer must not wait for the disk behind the lock.
+            map.make_resident(at..at + SLOT_BYTES)?;
+        }
+        let [next] = {
             let _storing = file.storing.lock();
-            map.load_word(at)?
+            opened.words().load(at)?
         };
         // The writer updates the count before the slot.
         let count = file.count.load(Ordering::Acquire);
@@ -43,7 +68,7 @@ impl KeyChain {
         if next >= count {
             return Err(file.corrupt(at, "a slot points past the last entry"));
         }
-        Ok(Self { file, map, hash, next, limit: u64::MAX, is_linear })
+        Ok(Self { file, opened, hash, next, limit: u64::MAX, is_linear })
     }
 
     /// Returns the position of the next older record that may have the key.
@@ -53,7 +78,7 @@ impl KeyChain {
     pub(crate) fn next(&mut self) -> Result<Option<Position>> {
         while self.next != 0 {
             let number = self.next;
-            let entry = self.file.entry(&self.map, number)?;
+            let entry = self.file.shape.entry_from(self.opened.words(), number)?;
             self.next = if self.is_linear { number - 1 } else { entry.previous };
             let shape = self.file.shape;
             let is_misplaced =

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::disk::{Access, Disk, Map};
+use crate::disk::{Access, Disk, File, Map};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Budget, Segment, SegmentLocation};
 use crate::index::key_index::name::index_name;
@@ -26,11 +26,8 @@ pub(super) const END: u64 = 24;
 pub(super) const USED: u64 = 32;
 pub(super) const COUNT: u64 = 36;
 
-/// Offsets of the fields of an entry.
+/// Offset of the hash in an entry.
 pub(super) const HASH: u64 = 0;
-const POSITION: u64 = 4;
-const SECONDS: u64 = 12;
-const PREVIOUS: u64 = 16;
 
 /// The number of slots and entries in every index file of a store (RocketMQ's `maxHashSlotNum` and
 /// `maxIndexNum`). Entry 0 is never used.
@@ -116,16 +113,42 @@ impl Shape {
 
     /// Reads an entry. Requires: the file has room for an entry with this number.
     pub fn read_entry(self, map: &Map, number: u32) -> Result<KeyEntry> {
+        self.entry_from(Words::Mapped(map), number)
+    }
+
+    pub(super) fn entry_from(self, words: Words<'_>, number: u32) -> Result<KeyEntry> {
         assert!(number < self.entries, "index entry number out of range: {number}");
-        let at = self.entry_at(number);
-        map.make_resident(at..at + ENTRY_BYTES)?;
-        Ok(KeyEntry {
-            number,
-            hash: map.load_word(at + HASH)?,
-            position: map.load_u64(at + POSITION)?,
-            seconds: map.load_word(at + SECONDS)?,
-            previous: map.load_word(at + PREVIOUS)?,
-        })
+        let [hash, high, low, seconds, previous] = words.load(self.entry_at(number))?;
+        let position = u64::from(high) << 32 | u64::from(low);
+        Ok(KeyEntry { number, hash, position, seconds, previous })
+    }
+}
+
+/// Where the words of an index file are read.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Words<'a> {
+    Mapped(&'a Map),
+    Unmapped(&'a dyn File),
+}
+
+impl Words<'_> {
+    /// Returns consecutive words from byte `at` on.
+    pub(super) fn load<const N: usize>(self, at: u64) -> Result<[u32; N]> {
+        let mut words = [0; N];
+        match self {
+            Self::Mapped(map) => {
+                map.make_resident(at..at + 4 * N as u64)?;
+                for (word, at) in words.iter_mut().zip((at..).step_by(4)) {
+                    *word = map.load_word(at)?;
+                }
+            }
+            Self::Unmapped(file) => {
+                let mut bytes = [[0; 4]; N];
+                file.read_at(at, bytes.as_flattened_mut())?;
+                words = bytes.map(u32::from_be_bytes);
+            }
+        }
+        Ok(words)
     }
 }
 

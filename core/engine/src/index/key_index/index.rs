@@ -14,8 +14,9 @@ use crate::error::{ErrorKind, Result};
 use crate::index::key_index::active::{Active, ENTRY_CHUNK_BYTES};
 use crate::index::key_index::chain::KeyChain;
 use crate::index::key_index::file::{END, ENTRY_BYTES, IndexFile, KeyIndexStorage, Shape, Summary};
-use crate::index::key_index::hash::KeyKind;
+use crate::index::key_index::hash::{KeyKind, hash_record};
 use crate::index::key_index::name::parse_index_name;
+use crate::record::MessageView;
 
 /// Bytes of log between two flushes of the index. New entries modify pages all over the slots, and
 /// each flush write-protects these pages again. Reading this much of the log after a crash takes
@@ -448,6 +449,15 @@ impl KeyIndex {
             }
         }
         Ok(false)
+    }
+
+    /// Returns whether the first entry for the position of a record is one of its own, if there is
+    /// any. That is usually the entry of its unique id.
+    pub(crate) fn describes(&self, view: &MessageView<'_>) -> Result<Option<bool>> {
+        let Some(hash) = self.hash_at(view.position())? else { return Ok(None) };
+        let mut hashes = Vec::new();
+        hash_record(view, &mut hashes);
+        Ok(Some(hashes.contains(&hash)))
     }
 
     /// Returns the hash of the first entry for the record at `position`, if there is one.

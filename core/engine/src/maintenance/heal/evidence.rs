@@ -12,7 +12,6 @@ use crate::base::offsets::Position;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind};
 use crate::files::segment::Segment;
-use crate::index::key_index::hash_record;
 use crate::record::MessageView;
 
 /// The number of records that are compared on each side, because the source may be damaged too.
@@ -114,13 +113,13 @@ impl Sample {
     }
 }
 
-/// Compares a record with the first entry that the key index has for its position, which is usually
-/// that of its unique id.
+/// Compares a record with the key index.
 pub(super) fn compare_keys(engine: &Engine, view: &MessageView<'_>) -> Verdict {
-    let Ok(Some(hash)) = engine.keys.hash_at(view.position()) else { return Verdict::Unknown };
-    let mut hashes = Vec::new();
-    hash_record(view, &mut hashes);
-    if hashes.contains(&hash) { Verdict::Same } else { Verdict::Different }
+    match engine.keys.describes(view) {
+        Ok(Some(true)) => Verdict::Same,
+        Ok(Some(false)) => Verdict::Different,
+        Ok(None) | Err(_) => Verdict::Unknown,
+    }
 }
 
 /// Returns true if the corrupt `remains` of a record are those of another one than `view`. Damage

@@ -291,8 +291,15 @@ impl Healer<'_> {
         let needed = joined([needs(engine), self.lost.clone()].concat());
         let open = without(&needed, &joined(self.progress.complete.clone()));
         let mut list = LossList::lock(engine);
-        let mut ranges = list.ranges(&lost_gaps(engine))?.to_vec();
-        for range in ranges.iter_mut().filter(|range| range.is_partial()) {
+        let is_open = |range: &Range<Position>| {
+            open.iter().any(|one| one.start < range.end && range.start < one.end)
+        };
+        let mut ranges = Vec::new();
+        for mut range in list.ranges(&lost_gaps(engine))?.to_vec() {
+            if !range.is_partial() || range.is_unindexed() && is_open(&range.positions) {
+                ranges.push(range);
+                continue;
+            }
             for (name, offsets) in std::mem::take(&mut range.runs) {
                 let mut between = range.positions.start..Position::MAX_STORED;
                 if let Some(queue) = engine.queues.find(&name.0, name.1) {
@@ -301,9 +308,12 @@ impl Healer<'_> {
                     between.start = previous.map_or(between.start, |(_, entry)| entry.end());
                     between.end = next.map_or(between.end, |(_, entry)| entry.position);
                 }
-                if open.iter().any(|one| one.start < between.end && between.start < one.end) {
+                if is_open(&between) {
                     range.runs.push((name, offsets));
                 }
+            }
+            if !range.runs.is_empty() {
+                ranges.push(range);
             }
         }
         list.known.ranges = Some(Arc::new(ranges));

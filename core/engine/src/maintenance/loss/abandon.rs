@@ -484,7 +484,7 @@ pub(crate) fn fill_lost_offsets(engine: &Engine) {
 fn record_new_losses(engine: &Engine) -> Result<()> {
     let mut list = LossList::lock(engine);
     let saved = read_losses(engine)?;
-    if saved.iter().any(|range| range.is_announced()) {
+    if saved.iter().any(|range| range.is_unindexed()) {
         return list.save();
     }
     let saved = saved.into_iter().filter(|range| !range.is_partial());

@@ -145,7 +145,7 @@ fn summaries(engine: &Engine, ranges: &[MissingRange], offline: &[Range<Position
         });
         let (from_ms, to_ms) = times_around(engine, &loss.positions, &loss.queues, offline);
         // A restored range may lack only messages whose topics were deleted.
-        if loss.messages > 0 || loss.bytes > 0 {
+        if loss.messages > 0 || loss.bytes > 0 || group.iter().any(MissingRange::is_unindexed) {
             losses.push(Loss { from_ms, to_ms, ..loss });
         }
     }

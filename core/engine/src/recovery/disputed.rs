@@ -1,0 +1,92 @@
+//! Has the indexes decide about the segment files that the saved state cannot place: those that a
+//! cut hides, and two with different records for one position (decision 125).
+
+use std::sync::Arc;
+
+use super::survey::Survey;
+use crate::disk::Access;
+use crate::engine::cuts::KnownLog;
+use crate::error::Result;
+use crate::files::segment::{SegmentList, SegmentLocation};
+use crate::index::checkpoint::decode_catalogue;
+use crate::index::key_index::{KeyIndex, KeyIndexStorage};
+use crate::index::membership::{Indexes, Membership};
+use crate::log::Scan;
+
+/// Corrects the inventory and the segments of a survey. `registered` are the ids of the directories
+/// that the store had before: a new one may be that of another store, whose files must stay.
+pub(super) fn settle_disputed_files(survey: &mut Survey, registered: &[u64]) -> Result<()> {
+    if survey.inventory.cut.is_empty() && survey.inventory.duplicates().is_empty() {
+        return Ok(());
+    }
+    let keys = durable_keys(survey)?;
+    if claim_hidden_files(survey, &keys)? {
+        survey.inventory = survey.directories.inventory(survey.watermarks.as_ref())?;
+    }
+    for [one, other] in survey.inventory.rivals() {
+        if !registered.contains(&one.directory) || !registered.contains(&other.directory) {
+            continue;
+        }
+        let ones = count_indexed(survey, &keys, &one)?;
+        let others = count_indexed(survey, &keys, &other)?;
+        if ones != others {
+            let (winner, loser) = if ones > others { (one, other) } else { (other, one) };
+            let directories = survey.directories.registry().directories;
+            survey.inventory.prefer(survey.disk.as_ref(), &directories, winner, loser);
+        }
+    }
+    survey.snapshot = survey.directories.segments(&survey.inventory);
+    Ok(())
+}
+
+/// Opens the key index for reading, without the entries of records that a crash may have lost.
+fn durable_keys(survey: &Survey) -> Result<KeyIndex> {
+    let saved = survey.disk.read(&survey.catalogue_path())?;
+    let catalogue = saved.as_deref().and_then(decode_catalogue);
+    let storage = KeyIndexStorage {
+        disk: Arc::clone(&survey.disk),
+        budget: Arc::clone(&survey.budget),
+        dir: survey.keys_dir(),
+        shape: survey.shape(catalogue.as_ref())?,
+        access: Access::Read,
+    };
+    if !survey.options.key_index {
+        return Ok(KeyIndex::none(storage));
+    }
+    // In a closed store, the headers of the files also count the entries of a broker.
+    let catalogue = catalogue.filter(|_| !survey.clean);
+    KeyIndex::open(storage, catalogue.as_ref(), false, survey.first_base(), !survey.clean)
+}
+
+/// Returns true if a cut has hidden segments of the log.
+fn claim_hidden_files(survey: &Survey, keys: &KeyIndex) -> Result<bool> {
+    let Some(saved) = &survey.watermarks else { return Ok(false) };
+    let mut log = KnownLog {
+        directories: &survey.directories,
+        segments: &survey.snapshot,
+        durable: saved.start..saved.flushed,
+        indexes: Indexes::new(&survey.queues, keys),
+    };
+    let mut has_any = false;
+    for found in &survey.inventory.cut {
+        has_any |= !saved.has_failed(found.directory, found.base) && log.claim(found)?;
+    }
+    Ok(has_any)
+}
+
+/// Returns the number of records of a file that the indexes have.
+fn count_indexed(survey: &Survey, keys: &KeyIndex, found: &SegmentLocation) -> Result<u64> {
+    let mut indexes = Indexes::new(&survey.queues, keys);
+    let segment = survey.directories.segment(found.clone());
+    let mut scan = Scan::new(SegmentList::new(vec![segment]), found.base);
+    let mut count = 0;
+    loop {
+        scan.run(&mut |view| {
+            let membership = indexes.membership(&view)?;
+            count += u64::from(matches!(membership, Membership::Likely | Membership::Proven));
+            Ok(())
+        })?;
+        let Some(next) = scan.next_record()? else { return Ok(count) };
+        scan.continue_at(next);
+    }
+}

@@ -1,0 +1,128 @@
+//! A store that a RocketMQ broker has written opens without reading its whole log.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
+use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog_tests::small_store::{NOW_MS, ROOT, append, bare_options, check, files, open_at};
+
+use crate::active_disk::check_sound;
+
+const COUNT: u32 = 900;
+const LATER_MS: i64 = NOW_MS + 1_000_000;
+
+fn root(name: &str) -> std::path::PathBuf {
+    Path::new(ROOT).join(name)
+}
+
+/// Opens the store, and appends ten of the `numbers` each second.
+fn write(disk: &Arc<MemDisk>, numbers: std::ops::Range<u32>) -> Store {
+    let clock = Arc::new(Clock::manual(NOW_MS + 100 * i64::from(numbers.start)));
+    let store = Store::open_on(disk.clone(), Arc::clone(&clock), ROOT, bare_options()).unwrap();
+    for number in numbers {
+        clock.advance(100);
+        append(&store, number..number + 1);
+        if number == 5 {
+            store.append(&Message::new("idle", 0, b"early")).unwrap();
+        }
+    }
+    store
+}
+
+/// Returns a closed store of about 60 segments, with only the files that a broker writes.
+fn of_broker() -> Arc<MemDisk> {
+    let disk = Arc::new(MemDisk::new());
+    write(&disk, 0..COUNT).close().unwrap();
+    disk.lose(&root(".spanlog"));
+    disk
+}
+
+fn open(disk: &Arc<MemDisk>, options: Options) -> Store {
+    open_at(disk, options, LATER_MS).unwrap()
+}
+
+fn segments_read(store: &Store) -> usize {
+    let from = store.recovery().scanned_from;
+    store.segments().unwrap().iter().filter(|segment| from < segment.base + 4096).count()
+}
+
+fn check_all(store: &Store) {
+    check(store, 0..COUNT);
+    assert_eq!(store.read("idle", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().len(), 1);
+}
+
+#[test]
+fn only_the_last_segments_are_read() {
+    let disk = of_broker();
+    for read_only in [true, false] {
+        let store = open(&disk, bare_options().read_only(read_only));
+        assert_eq!(segments_read(&store), 4);
+        check_all(&store);
+    }
+    let store = open(&disk, bare_options());
+    assert_eq!(store.append(&Message::new("idle", 0, b"")).unwrap().queue_offset.get(), 1);
+    store.close().unwrap();
+    check_sound(&disk);
+}
+
+#[test]
+fn after_a_crash_the_log_is_read_from_the_checkpoint_of_the_broker() {
+    let disk = Arc::new(MemDisk::new());
+    let store = write(&disk, 0..600);
+    store.wait_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    let durable = store.watermarks().unwrap().appended;
+    store.close().unwrap();
+    let store = write(&disk, 600..COUNT);
+    store.flush().unwrap();
+    let disk = Arc::new(disk.crash(&mut || false));
+    disk.lose(&root(".spanlog"));
+    let store = open(&disk, bare_options());
+    let from = store.recovery().scanned_from;
+    // Three seconds have about two segments.
+    assert!((4096..5 * 4096).contains(&(durable - from)), "from {from}, durable {durable}");
+    check_all(&store);
+}
+
+#[test]
+fn a_store_that_a_broker_has_continued_is_not_read_from_the_old_checkpoint() {
+    let disk = Arc::new(MemDisk::new());
+    write(&disk, 0..100).close().unwrap();
+    let private = files(disk.as_ref(), &root(".spanlog")).into_iter();
+    let private: Vec<_> = private.map(|(path, _)| (disk.read(&path).unwrap(), path)).collect();
+    write(&disk, 100..COUNT).close().unwrap();
+    disk.lose(&root(".spanlog"));
+    for (bytes, path) in private {
+        disk.write(&path, &bytes.unwrap());
+    }
+    for read_only in [true, false] {
+        let store = open(&disk, bare_options().read_only(read_only));
+        assert_eq!(segments_read(&store), 4);
+        check_all(&store);
+    }
+    check_sound(&disk);
+}
+
+#[test]
+fn queues_that_disagree_with_the_log_are_rebuilt() {
+    let last_file = |disk: &MemDisk, queue| files(disk, &root(queue)).pop().unwrap().0;
+    let faults: [&dyn Fn(&MemDisk); 6] = [
+        &|disk| disk.lose(&root("consumequeue")),
+        &|disk| disk.lose(&root("consumequeue/orders/1")),
+        &|disk| (0..3).for_each(|_| disk.lose(&last_file(disk, "consumequeue/orders/1"))),
+        &|disk| disk.lose(&root("checkpoint")),
+        // The position of its only entry, within the log and after it.
+        &|disk| disk.flip(&last_file(disk, "consumequeue/idle"), 7, 1).unwrap(),
+        &|disk| disk.flip(&last_file(disk, "consumequeue/idle"), 2, 1).unwrap(),
+    ];
+    let original = of_broker();
+    for (number, fault) in faults.iter().enumerate() {
+        let disk = Arc::new(original.kill());
+        fault(&disk);
+        let store = open(&disk, bare_options().allow_offline(true).read_only(true));
+        assert!(store.recovery().rebuilt_queues, "fault {number}");
+        check_all(&store);
+    }
+}

@@ -1300,13 +1300,13 @@ export class Message {
    */
   readonly lease: string | undefined;
   /**
-   * The body, decompressed if the producer compressed it. Other bodies are views of the batch's
+   * The body, decompressed if it is stored compressed. Other bodies are views of the batch's
    * memory and keep all of it in use: copy those that you keep for long.
    *
    * @throws `SPANLOG_CORRUPT` if the body cannot be decompressed.
    */
   readonly body: Buffer;
-  /** The body as stored: still compressed if the producer compressed it. */
+  /** The body as stored: the producer or the store may have compressed it. */
   readonly storedBody: Buffer;
   /** The tags, by which consumers filter messages. */
   readonly tags: string | undefined;
@@ -1948,6 +1948,12 @@ export interface Options {
    * Default: as saved, or `true`.
    */
   recordChecksum?: boolean;
+  /**
+   * How the bodies of new messages are compressed: `none`, `lz4` (faster) or `zlib` (smaller).
+   * Readers get the original body. Bodies of less than 256 bytes, and those that shrink by less
+   * than an eighth, are stored as they are. Default: as saved, or `none`.
+   */
+  compression?: 'none' | 'lz4' | 'zlib';
   /**
    * Maximum length of a message body; a record must also fit into one segment. Default: as saved,
    * or `4MiB`; range: `1B` to `2147483647`.

@@ -87,6 +87,7 @@
  *   move_rate=100MiB
  *   scrub_interval=30d
  *   record_checksum=true
+ *   compression=none (none, lz4, zlib)
  *   max_body=4MiB (1B to 2147483647)
  *   store_host=127.0.0.1:10911
  *   on_damage=refuse (refuse, skip, truncate)
@@ -823,11 +824,11 @@ struct spanlog_message_view {
     /** The topic. */
     spanlog_bytes topic;
     /**
-     * The body, decompressed if the producer compressed it. If that fails, `data` is NULL and
+     * The body, decompressed if it is stored compressed. If that fails, `data` is NULL and
      * `body_status` is the reason.
      */
     spanlog_bytes body;
-    /** The body as stored: still compressed if the producer compressed it. */
+    /** The body as stored: the producer or the store may have compressed it. */
     spanlog_bytes stored_body;
     /** The tags, by which consumers filter messages. `data` is NULL if there are none. */
     spanlog_bytes tags;
@@ -1322,6 +1323,8 @@ typedef struct spanlog_delivery spanlog_delivery;
  * Returns as soon as there is a message, or a range that the cursor has missed: see
  * spanlog_delivery_missed(). Returns SPANLOG_STATUS_TIMEOUT and NULL for the delivery if
  * `timeout_ms` elapsed. 0 checks without waiting, a negative number waits forever.
+ *
+ * A delivery ends once its decompressed bodies reach 64 MiB. The next poll returns the rest.
  *
  * Errors:
  * - SPANLOG_STATUS_INVALID: `max_messages` is SPANLOG_ZERO, or `tags` or `where` is set, which

@@ -336,12 +336,12 @@ public:
 
     std::string_view topic() const noexcept { return detail::view(raw_->topic); }
     std::uint32_t queue() const noexcept { return raw_->queue; }
-    /// Returns the body, decompressed if the producer compressed it. Throws if that fails.
+    /// Returns the body, decompressed if it is stored compressed. Throws if that fails.
     std::string_view body() const {
         if (raw_->body_status < 0) throw Error(static_cast<spanlog_status>(raw_->body_status));
         return detail::view(raw_->body);
     }
-    /// Returns the body as stored: still compressed if the producer compressed it.
+    /// Returns the body as stored: the producer or the store may have compressed it.
     std::string_view stored_body() const noexcept { return detail::view(raw_->stored_body); }
     /// Returns the tags, by which consumers filter messages.
     std::string_view tags() const noexcept { return detail::view(raw_->tags); }

@@ -11,7 +11,7 @@ const { parseReport } = require('./numbers');
 /** Number of 64-bit values per row. */
 const COLUMNS = 12;
 
-/** The system flag for bodies that the producer compressed. */
+/** The system flag for bodies that are stored compressed. */
 const COMPRESSED = 1;
 
 /** The statuses, in the order of `src/batch.rs`. */

@@ -26,8 +26,8 @@ const STORE = [
   // Generated from Options::LIST (fields):
   'placement', 'segmentSize', 'keyIndex', 'durability', 'capacity', 'thresholds', 'cleanOn',
   'forceOn', 'refuseOn', 'refuseReads', 'retention', 'deleteHours', 'forcedClean', 'idWindow',
-  'coldAfter', 'moveRate', 'scrubInterval', 'recordChecksum', 'maxBody', 'storeHost', 'onDamage',
-  'allowOffline', 'adopt', 'readOnly', 'create', 'background', 'delayLevels', 'shared',
+  'coldAfter', 'moveRate', 'scrubInterval', 'recordChecksum', 'compression', 'maxBody', 'storeHost',
+  'onDamage', 'allowOffline', 'adopt', 'readOnly', 'create', 'background', 'delayLevels', 'shared',
   'ownerTimeout', 'deliver', 'testClock', 'group', 'leader', 'master', 'minFollowers',
   'replicationTimeout', 'peerListen', 'peerTimeout', 'peerCert', 'peerKey', 'peerCa',
   'peerAllowPlain', 'queueFileSize', 'indexSlots', 'indexEntries', 'zeroCopy', 'maxMaps',

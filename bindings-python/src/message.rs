@@ -26,7 +26,7 @@ use crate::time::to_seconds;
 /// It is a read-only buffer of its body: memoryview(message) copies nothing, and stays valid after
 /// the store was closed or retention deleted the message.
 ///
-/// A body that the producer compressed is decompressed on first use. If that fails, CorruptError is
+/// A body that is stored compressed is decompressed on first use. If that fails, CorruptError is
 /// raised, and `stored_body` still returns the compressed bytes.
 ///
 /// It can be pickled, for example for a process pool. The copy has the same lease.
@@ -114,7 +114,7 @@ impl Message {
         Ok(PyBytes::new(py, self.content(py)?))
     }
 
-    /// The body as stored, copied: still compressed if the producer compressed it.
+    /// The body as stored, copied: the producer or the store may have compressed it.
     #[getter]
     fn stored_body<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
         PyBytes::new(py, self.view().stored_body())

@@ -81,6 +81,9 @@ use crate::{arguments, reports};
 ///         saved, or 2592000.
 ///     record_checksum: Whether each record contains a checksum of the whole record, in addition to
 ///         that of the body. Default: as saved, or True.
+///     compression: How the bodies of new messages are compressed: `none`, `lz4` (faster) or `zlib`
+///         (smaller). Readers get the original body. Bodies of less than 256 bytes, and those that
+///         shrink by less than an eighth, are stored as they are. Default: as saved, or "none".
 ///     max_body: Maximum length of a message body; a record must also fit into one segment.
 ///         Default: as saved, or "4MiB"; range: "1B" to "2147483647".
 ///     store_host: IP address and port stored in every record and message id as those of the
@@ -210,15 +213,15 @@ impl Store {
             key_index=None, durability=None, capacity=None, thresholds=None, clean_on=None, \
             force_on=None, refuse_on=None, refuse_reads=None, retention=None, delete_hours=None, \
             forced_clean=None, id_window=None, cold_after=None, move_rate=None, \
-            scrub_interval=None, record_checksum=None, max_body=None, store_host=None, \
-            on_damage=None, allow_offline=None, adopt=None, read_only=None, create=None, \
-            background=None, delay_levels=None, shared=None, owner_timeout=None, deliver=None, \
-            test_clock=None, group=None, leader=None, master=None, min_followers=None, \
-            replication_timeout=None, peer_listen=None, peer_timeout=None, peer_cert=None, \
-            peer_key=None, peer_ca=None, peer_allow_plain=None, queue_file_size=None, \
-            index_slots=None, index_entries=None, zero_copy=None, max_maps=None, prefault=None, \
-            checkpoint_interval=None, checkpoint_bytes=None, probe_interval=None, \
-            clean_interval=None, max_forced_per_round=None)"
+            scrub_interval=None, record_checksum=None, compression=None, max_body=None, \
+            store_host=None, on_damage=None, allow_offline=None, adopt=None, read_only=None, \
+            create=None, background=None, delay_levels=None, shared=None, owner_timeout=None, \
+            deliver=None, test_clock=None, group=None, leader=None, master=None, \
+            min_followers=None, replication_timeout=None, peer_listen=None, peer_timeout=None, \
+            peer_cert=None, peer_key=None, peer_ca=None, peer_allow_plain=None, \
+            queue_file_size=None, index_slots=None, index_entries=None, zero_copy=None, \
+            max_maps=None, prefault=None, checkpoint_interval=None, checkpoint_bytes=None, \
+            probe_interval=None, clean_interval=None, max_forced_per_round=None)"
         // End of the generated lines.
     )]
     fn new(

@@ -3,8 +3,8 @@
 
 pub use spanlog_engine::directory::OptionChange;
 pub use spanlog_engine::options::{
-    DeleteHours, DirectoryOptions, OnDamage, OptionInfo, OptionKind, OptionScope, OptionValue,
-    Placement, Quantifier, Role, Thresholds,
+    Compression, DeleteHours, DirectoryOptions, OnDamage, OptionInfo, OptionKind, OptionScope,
+    OptionValue, Placement, Quantifier, Role, Thresholds,
 };
 
 pub use crate::options::AddressSet;

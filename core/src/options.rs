@@ -13,8 +13,8 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::with_remedy;
 use spanlog_engine::options::value::parsed;
 use spanlog_engine::options::{
-    DeleteHours, Durability, OnDamage, OptionKind, Options as EngineOptions, Placement, Quantifier,
-    Table, Thresholds,
+    Compression, DeleteHours, Durability, OnDamage, OptionKind, Options as EngineOptions,
+    Placement, Quantifier, Table, Thresholds,
 };
 use spanlog_engine::{store_options, values};
 
@@ -120,6 +120,7 @@ impl From<&Options> for EngineOptions {
             move_rate,
             scrub_interval,
             record_checksum,
+            compression,
             max_body,
             store_host,
             on_damage,

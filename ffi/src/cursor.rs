@@ -172,6 +172,8 @@ pub extern "C" fn spanlog_cursor_close(
 /// spanlog_delivery_missed(). Returns SPANLOG_STATUS_TIMEOUT and NULL for the delivery if
 /// `timeout_ms` elapsed. 0 checks without waiting, a negative number waits forever.
 ///
+/// A delivery ends once its decompressed bodies reach 64 MiB. The next poll returns the rest.
+///
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: `max_messages` is SPANLOG_ZERO, or `tags` or `where` is set, which
 ///   belong in spanlog_cursor_options.
@@ -201,7 +203,8 @@ pub extern "C" fn spanlog_cursor_poll(
             Ok((!is_empty).then_some(delivery))
         })?;
         let status = if found.is_some() { spanlog_status::Ok } else { spanlog_status::Timeout };
-        let handle = found.map(|found| delivery::handle(found, !request.skip_checksums));
+        let release = |lease| self::cursor(cursor)?.release(lease);
+        let handle = found.map(|found| delivery::handle(found, !request.skip_checksums, release));
         out.write(handle.transpose()?.unwrap_or(std::ptr::null_mut()));
         Ok(status)
     })

@@ -120,14 +120,18 @@ unsafe impl Sync for Content {}
 static DELIVERIES: Table<Box<Content>> = Table::new(8, "delivery");
 
 impl Content {
-    /// Converts a delivery. Corrupt messages become failures.
-    fn new(delivery: Delivery, verify: bool) -> Self {
+    /// Converts a delivery. Corrupt messages become failures. Those after the limit on
+    /// decompressed bodies are left out if `release` succeeds in giving them back.
+    fn new(delivery: Delivery, verify: bool, release: impl Fn(Lease) -> Result<()>) -> Self {
         let source = Box::new(delivery);
         let mut messages = Vec::with_capacity(source.len());
         let mut views = Vec::with_capacity(source.len());
         let mut corrupt = Vec::new();
         let mut bodies = Bodies::default();
         for stored in source.iter() {
+            if bodies.is_full() && release(stored.lease()).is_ok() {
+                continue;
+            }
             let decoded = if verify { stored.decode_verified() } else { stored.decode() };
             match decoded {
                 Ok(view) => {
@@ -192,9 +196,13 @@ fn failure(queue: u32, error: &Error, texts: &mut Vec<CString>) -> spanlog_failu
     }
 }
 
-/// Creates the handle of a delivery.
-pub fn handle(delivery: Delivery, verify: bool) -> Result<*mut spanlog_delivery> {
-    DELIVERIES.put(Box::new(Content::new(delivery, verify)))
+/// Creates the handle of a delivery. `release` gives a message back to its cursor.
+pub fn handle(
+    delivery: Delivery,
+    verify: bool,
+    release: impl Fn(Lease) -> Result<()>,
+) -> Result<*mut spanlog_delivery> {
+    DELIVERIES.put(Box::new(Content::new(delivery, verify, release)))
 }
 
 /// Returns the array of the rows that `select` returns, and writes their number to `count`.

@@ -20,10 +20,10 @@ pub struct spanlog_message_view {
     pub struct_size: usize,
     /// The topic.
     pub topic: spanlog_bytes,
-    /// The body, decompressed if the producer compressed it. If that fails, `data` is NULL and
+    /// The body, decompressed if it is stored compressed. If that fails, `data` is NULL and
     /// `body_status` is the reason.
     pub body: spanlog_bytes,
-    /// The body as stored: still compressed if the producer compressed it.
+    /// The body as stored: the producer or the store may have compressed it.
     pub stored_body: spanlog_bytes,
     /// The tags, by which consumers filter messages. `data` is NULL if there are none.
     pub tags: spanlog_bytes,
@@ -114,9 +114,14 @@ pub struct Bodies {
 }
 
 impl Bodies {
+    /// Returns true if no more bodies are decompressed for this result.
+    pub fn is_full(&self) -> bool {
+        self.bytes >= MAX_DECOMPRESSED_BYTES
+    }
+
     /// Creates the view of a message. Decompresses the body if necessary and keeps it here.
     pub fn view(&mut self, view: &MessageView<'_>, queue_offset: u64) -> spanlog_message_view {
-        let body = if view.is_compressed() && self.bytes >= MAX_DECOMPRESSED_BYTES {
+        let body = if view.is_compressed() && self.is_full() {
             Err(spanlog_status::TooLarge)
         } else {
             view.body().map_err(|error| spanlog_status::of(error.kind()))

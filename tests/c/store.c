@@ -104,6 +104,9 @@ static void append_compressed(spanlog_store *store, int blocks) {
     spanlog_message message = SPANLOG_MESSAGE_INIT;
     spanlog_error *error = NULL;
     message.topic = "orders";
+    const char *keys[] = {"key"};
+    message.keys = keys;
+    message.key_count = 1;
     message.body = frame;
     message.body_len = len;
     message.sys_flag = 0x201;
@@ -129,19 +132,29 @@ static void decompressed_bodies_of_a_batch_are_limited(void) {
     CHECK_OK(spanlog_batch_get_info(batch, &info, &error), error);
     CHECK(info.count == 1 && info.next == 1);
 
-    /* A delivery cannot end early, so its second message has no body. */
+    /* So does a delivery. The next one has the rest, without counting an attempt. */
     spanlog_cursor *cursor = NULL;
     spanlog_delivery *delivery = NULL;
     CHECK_OK(spanlog_store_cursor(store, "orders", "billing", NULL, &cursor, &error), error);
     CHECK_OK(spanlog_cursor_poll(cursor, NULL, 0, &delivery, &error), error);
     size_t count = 0;
     const spanlog_delivered *const *delivered = spanlog_delivery_messages(delivery, &count);
-    CHECK(count == 2 && is_x(delivered[0]->message, (size_t)MOST_BLOCKS * BLOCK));
-    CHECK(delivered[1]->message->body_status == SPANLOG_STATUS_TOO_LARGE);
-    CHECK(delivered[1]->message->body.data == NULL && delivered[1]->message->stored_body.len == 10);
-    uint64_t position = delivered[1]->message->position;
-    CHECK_OK(spanlog_store_get(store, position, &second, &error), error);
+    CHECK(count == 1 && is_x(delivered[0]->message, (size_t)MOST_BLOCKS * BLOCK));
     spanlog_delivery_free(delivery);
+    CHECK_OK(spanlog_cursor_poll(cursor, NULL, 0, &delivery, &error), error);
+    delivered = spanlog_delivery_messages(delivery, &count);
+    CHECK(count == 1 && is_x(delivered[0]->message, BLOCK) && delivered[0]->attempt == 1);
+    spanlog_delivery_free(delivery);
+
+    /* A lookup cannot be continued, so its later messages have no body. */
+    append_compressed(store, MOST_BLOCKS);
+    spanlog_batch *lookup = NULL;
+    CHECK_OK(spanlog_store_query(store, "orders", "key", NULL, &lookup, &error), error);
+    const spanlog_message_view *const *found = spanlog_batch_messages(lookup, &count);
+    CHECK(count == 3 && found[1]->body_status == SPANLOG_STATUS_TOO_LARGE);
+    CHECK(found[1]->body.data == NULL && found[1]->stored_body.len == 10);
+    CHECK_OK(spanlog_store_get(store, found[1]->position, &second, &error), error);
+    spanlog_batch_free(lookup);
     CHECK_OK(spanlog_cursor_close(cursor, &error), error);
     CHECK_OK(spanlog_store_close(store, &error), error);
     CHECK(is_x(spanlog_batch_messages(batch, NULL)[0], (size_t)MOST_BLOCKS * BLOCK));

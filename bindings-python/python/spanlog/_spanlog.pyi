@@ -227,6 +227,7 @@ class Store:
         move_rate: int | str | None = None,
         scrub_interval: _Duration | str | None = None,
         record_checksum: bool | None = None,
+        compression: Literal["none", "lz4", "zlib"] | None = None,
         max_body: int | str | None = None,
         store_host: str | None = None,
         on_damage: Literal["refuse", "skip", "truncate"] | None = None,

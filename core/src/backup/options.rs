@@ -9,12 +9,13 @@ use crate::options::Options;
 use crate::store::LocalStore;
 
 /// The saved options that a copy gets from its source.
-const COPIED_OPTIONS: [&str; 7] = [
+const COPIED_OPTIONS: [&str; 8] = [
     "id_window",
     "durability",
     "delete_hours",
     "forced_clean",
     "key_index",
+    "compression",
     "max_body",
     "delay_levels",
 ];

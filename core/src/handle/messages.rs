@@ -34,7 +34,7 @@ impl OwnedMessage {
         })
     }
 
-    /// Returns the body, decompressed if the producer compressed it.
+    /// Returns the body, decompressed if it is stored compressed.
     #[must_use]
     pub fn body(&self) -> &[u8] {
         self.decompressed.as_deref().unwrap_or(&self.record[self.body_range.clone()])

@@ -10,13 +10,14 @@ pub const POLICY: &str = "$policy";
 
 /// The saved options that decide which messages a group accepts and keeps. The others describe one
 /// machine, such as its disks and their thresholds.
-const GROUP_OPTIONS: [&str; 7] = [
+const GROUP_OPTIONS: [&str; 8] = [
     "retention",
     "delete_hours",
     "forced_clean",
     "id_window",
     "max_body",
     "record_checksum",
+    "compression",
     "delay_levels",
 ];
 

@@ -18,7 +18,7 @@ use spanlog_engine::files::socket_path;
 use spanlog_engine::index::consume_queue::TagFilter;
 use spanlog_engine::options::OptionScope;
 use spanlog_engine::read::{KeyQuery, ReadLimits};
-use spanlog_engine::record::{Message, MessageView, UniqueId, UniqueIds, property};
+use spanlog_engine::record::{Message, MessageView, UniqueId, UniqueIds, property, sys_flag};
 use spanlog_engine::recovery::{Recovery, find_root, unique_ids};
 
 use crate::encoding::{Bytes, encode};
@@ -165,8 +165,16 @@ impl<'a> SentMessage<'a> {
     pub fn is_stored_as(&self, view: &MessageView<'_>) -> bool {
         let places = [Some((view.topic(), view.queue())), view.destination()];
         places.contains(&Some((self.topic, self.queue)))
-            && view.stored_body() == self.body.0
             && self.message().unique_id().is_none_or(|id| view.unique_id() == Some(id))
+            && self.has_body_of(view)
+    }
+
+    /// The owner may have compressed the body, unless the caller had done that.
+    fn has_body_of(&self, view: &MessageView<'_>) -> bool {
+        if self.sys_flag & sys_flag::COMPRESSED != 0 {
+            return view.stored_body() == self.body.0;
+        }
+        view.body().is_ok_and(|body| body == self.body.0)
     }
 }
 

@@ -15,6 +15,7 @@ use spanlog_engine::record::{Message, property, record_bytes};
 use crate::delay::prepare;
 use crate::delay::record::due_ms;
 use crate::store::LocalStore;
+use crate::store::compression::with_compression;
 use crate::store::id_records::Written;
 use crate::store::topics::Charge;
 use crate::store::writable::when_writable;
@@ -118,8 +119,9 @@ impl LocalStore {
 
     #[inline]
     fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        let compresses = self.engine.directories().options().compresses();
         if messages.iter().any(|one| one.has_delay() || one.ttl_ms != 0 || one.id.is_some())
-            || messages.first().is_some_and(|first| self.limited.has_quota(first.topic))
+            || messages.first().is_some_and(|one| compresses || self.limited.has_quota(one.topic))
         {
             return self.write_special(messages, durable);
         }
@@ -128,7 +130,8 @@ impl LocalStore {
         })
     }
 
-    /// Like [`Engine::write`], for a batch with a delay, an id, a time to live or a quota.
+    /// Like [`Engine::write`], for a batch with a delay, an id, a time to live, a quota or
+    /// compression.
     #[cold]
     fn write_special(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
         let topic = messages[0].topic;
@@ -141,21 +144,23 @@ impl LocalStore {
     }
 
     /// Calls `write` with the messages that are not duplicates. Their ids and times to live have
-    /// become properties then.
+    /// become properties then, and their bodies are as they will be stored.
     fn write_new(
         &self,
         messages: &[Message<'_>],
         write: impl Fn(&[Message<'_>], &Charge<'_>) -> Result<Vec<Written>>,
     ) -> Result<Receipt> {
         let clock = self.engine.clock();
-        let write_charged = |charge: &Charge<'_>| {
-            self.ids
-                .write_new(messages, |new| with_properties(clock, new, |new| write(new, charge)))
-        };
         let topic = messages[0].topic;
-        // A quota depends on the older messages of its topic.
-        with_backfill(&self.engine, || {
-            when_writable(&self.engine, &self.cleaner, || self.with_quota(topic, write_charged))
+        with_compression(&self.engine, messages, |stored| {
+            let write_charged = |charge: &Charge<'_>| {
+                self.ids
+                    .write_new(stored, |new| with_properties(clock, new, |new| write(new, charge)))
+            };
+            // A quota depends on the older messages of its topic.
+            with_backfill(&self.engine, || {
+                when_writable(&self.engine, &self.cleaner, || self.with_quota(topic, write_charged))
+            })
         })
     }
 }

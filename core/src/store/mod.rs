@@ -18,6 +18,7 @@
 //! 5. The other locks of the engine.
 
 mod append;
+mod compression;
 mod configure;
 #[cfg(test)]
 mod cursor_tests;

@@ -9,6 +9,7 @@ mod bridges;
 mod broker_stores;
 mod capacity;
 mod clocks;
+mod compression;
 mod corruption;
 mod damage;
 mod damaged_parked;

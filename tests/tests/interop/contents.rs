@@ -114,7 +114,7 @@ fn queue_of(store: &Store, queue: &QueueReport) -> Value {
 fn message(view: &MessageView<'_>, offset: QueueOffset) -> Value {
     assert_eq!(view.queue_offset(), offset);
     let properties: BTreeMap<_, _> = view.stored_properties().collect();
-    json!({
+    let mut answer = json!({
         "position": view.position().get(),
         "size": view.size(),
         "sha256": sha256(view.bytes()),
@@ -133,7 +133,13 @@ fn message(view: &MessageView<'_>, offset: QueueOffset) -> Value {
         "bornHost": host(view.born_host()),
         "storeHost": host(view.store_host()),
         "properties": properties,
-    })
+    });
+    if view.is_compressed()
+        && let Ok(body) = view.body()
+    {
+        answer["decompressedSha256"] = json!(sha256(&body));
+    }
+    answer
 }
 
 /// Formats an address like Java, which does not abbreviate zeros.

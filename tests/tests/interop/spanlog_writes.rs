@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use spanlog::config::{Placement, Role};
+use spanlog::config::{Compression, Placement, Role};
 use spanlog::embedding::Task;
 use spanlog::{Message, Options, Store};
 use spanlog_tests::oracle::{Layout, Oracle, Version};
@@ -51,6 +51,34 @@ fn rocketmq_reads_and_recovers_topics_with_dots() {
     for version in Version::ALL {
         world.restore(&killed);
         world.check_recovered(&oracle, version, &answer);
+    }
+}
+
+/// The longer body has several LZ4 blocks, of which the first is not compressed.
+#[test]
+fn rocketmq_decompresses_the_bodies_that_the_store_compressed() {
+    const SEGMENT_BYTES: u64 = 1 << 20;
+    let Some(oracle) = Oracle::find() else { return };
+    let world = World::new();
+    let options = Options::new().segment_size(SEGMENT_BYTES).key_index(false).background(false);
+    let store = Store::open(&world.root, options).unwrap();
+    let short = "two teapots, ".repeat(100).into_bytes();
+    let mut long = vec![0; 1 << 16];
+    fastrand::Rng::with_seed(1).fill(&mut long);
+    long.extend(short.repeat(100));
+    for compression in [Compression::Lz4, Compression::Zlib] {
+        store.configure(&Options::new().compression(compression)).unwrap();
+        for body in [&short, &long] {
+            let receipt = store.append(&Message::new("Orders", 0, body)).unwrap();
+            assert!(receipt.end - receipt.position < body.len() as u64);
+        }
+    }
+    let answer = read_contents(&store);
+    store.close().expect("close failed");
+    let paths = [world.root.join("commitlog")];
+    let layout = Layout::new(&world.root, &paths, SEGMENT_BYTES, 6_000_000);
+    for version in Version::ALL {
+        check_same(&comparable(oracle.read(version, &layout)), &answer);
     }
 }
 

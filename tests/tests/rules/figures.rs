@@ -36,6 +36,7 @@ const OPTIONS: Record = &[
     (74, BASELINE),
     (2, "reading without a copy is a choice, because it risks SIGBUS"),
     (1, "the time for a scrub depends on the disks"),
+    (1, "compression trades processor time for space"),
 ];
 const C_FUNCTIONS: Record = &[
     (129, BASELINE),

@@ -21,7 +21,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::private_dir;
 use crate::options::table::find;
 use crate::options::{
-    DirectoryOptions, OptionScope, Options, Origin, Role, Setting, Table, Thresholds,
+    Compression, DirectoryOptions, OptionScope, Options, Origin, Role, Setting, Table, Thresholds,
     option_of_key, split_parts,
 };
 
@@ -58,6 +58,8 @@ pub struct SavedOptions {
     in_force: RwLock<Arc<Options>>,
     /// The option `refuse_reads`, which each read needs.
     refuses_reads: AtomicBool,
+    /// True unless the option `compression` is `none`. Each append needs this.
+    compresses: AtomicBool,
 }
 
 /// The policy, and what is known about its file.
@@ -100,6 +102,7 @@ impl SavedOptions {
             file: Mutex::new(PolicyFile { requested, new_ids, ..PolicyFile::default() }),
             in_force: RwLock::new(Arc::new(options.clone())),
             refuses_reads: AtomicBool::new(options.refuse_reads),
+            compresses: AtomicBool::new(options.compression != Compression::None),
         }
     }
 
@@ -111,6 +114,13 @@ impl SavedOptions {
     /// Returns the option `refuse_reads`, without taking a lock.
     pub(super) fn refuses_reads(&self) -> bool {
         self.refuses_reads.load(Ordering::Relaxed)
+    }
+
+    /// Returns true unless the option `compression` is `none`, without taking a lock.
+    #[inline]
+    #[must_use]
+    pub fn compresses(&self) -> bool {
+        self.compresses.load(Ordering::Relaxed)
     }
 
     /// Returns the directories that the opening adds to the registry.
@@ -481,6 +491,7 @@ impl SavedOptions {
             directory.thresholds = file.current.thresholds_of(directory.id, in_force.thresholds);
         }
         self.refuses_reads.store(in_force.refuse_reads, Ordering::Relaxed);
+        self.compresses.store(in_force.compression != Compression::None, Ordering::Relaxed);
         *self.in_force.write() = Arc::new(in_force);
     }
 }

@@ -9,6 +9,7 @@
 //! settings.
 
 pub mod choices;
+mod compression;
 mod directory;
 mod disks;
 mod durability;
@@ -19,6 +20,7 @@ mod store;
 pub mod table;
 pub mod value;
 
+pub use compression::Compression;
 pub use directory::DirectoryOptions;
 pub use disks::{Placement, Quantifier, Role, Thresholds, check_range};
 pub use durability::{Durability, OnDamage, millis};

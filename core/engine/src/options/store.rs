@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::value::MAX_DELAY_LEVELS;
 use super::{
-    DeleteHours, DirectoryOptions, Durability, OnDamage, Placement, Quantifier, Thresholds,
-    check_range, millis,
+    Compression, DeleteHours, DirectoryOptions, Durability, OnDamage, Placement, Quantifier,
+    Thresholds, check_range, millis,
 };
 use crate::error::{Error, ErrorKind, Result};
 
@@ -91,6 +91,10 @@ macro_rules! store_options {
     /// Whether each record contains a checksum of the whole record, in addition to that of the
     /// body.
     record_checksum: bool = "true" in Reopen;
+    /// How the bodies of new messages are compressed: `none`, `lz4` (faster) or `zlib` (smaller).
+    /// Readers get the original body. Bodies of less than 256 bytes, and those that shrink by less
+    /// than an eighth, are stored as they are.
+    compression: Compression = "none";
     /// Maximum length of a message body; a record must also fit into one segment.
     max_body: u64 = "4MiB" from "1B" to "2147483647" in Reopen;
     /// IP address and port stored in every record and message id as those of the broker.

@@ -89,3 +89,55 @@ fn unknown_compression_type_is_corrupt() {
         assert!(error.message().ends_with(&format!("0x{kind:x}")), "{error}");
     }
 }
+
+const KINDS: [(Compression, i32); 2] =
+    [(Compression::Lz4, sys_flag::LZ4), (Compression::Zlib, sys_flag::ZLIB)];
+
+/// Returns bytes that cannot be compressed.
+fn noise(len: usize) -> Vec<u8> {
+    let byte = |at: usize| crc32fast::hash(at.pow(3).to_string().as_bytes()) as u8;
+    (0..len).map(byte).collect()
+}
+
+#[test]
+fn compressed_bodies_are_restored() {
+    // The last one has an uncompressed LZ4 block, a full one and a short one.
+    let mixed = [noise(LZ4_BLOCK_BYTES), vec![7; LZ4_BLOCK_BYTES + 1]].concat();
+    for body in [vec![7; MIN_COMPRESSED_BYTES], body(), mixed] {
+        for (compression, kind) in KINDS {
+            let message = Message::new("orders", 0, &body).sys_flag(sys_flag::MULTI_TAGS);
+            let stored = compress(&message, compression).unwrap();
+            assert_eq!(stored.sys_flag, sys_flag::MULTI_TAGS | sys_flag::COMPRESSED | kind);
+            assert_eq!(decompress(&stored.body, stored.sys_flag, body.len()).unwrap(), body);
+        }
+    }
+}
+
+#[test]
+fn short_bodies_and_those_that_hardly_shrink_are_not_compressed() {
+    let mostly_noise = [noise(9000), vec![7; 1000]].concat();
+    for body in [vec![], vec![7; MIN_COMPRESSED_BYTES - 1], noise(1000), mostly_noise] {
+        for compression in Compression::ALL {
+            assert!(compress(&Message::new("orders", 0, &body), compression).is_none());
+        }
+    }
+}
+
+#[test]
+fn encoded_bodies_are_not_compressed() {
+    let body = body();
+    let message = Message::new("orders", 0, &body);
+    for flag in [sys_flag::COMPRESSED, sys_flag::ZSTD, sys_flag::INNER_BATCH] {
+        assert!(compress(&message.clone().sys_flag(flag), Compression::Lz4).is_none(), "{flag:x}");
+    }
+}
+
+#[test]
+fn only_bodies_that_readers_decompress_are_compressed() {
+    let body = vec![0; MAX_DECOMPRESSED_BYTES + 1];
+    assert!(compress(&Message::new("orders", 0, &body), Compression::Zlib).is_none());
+    let longest = &body[1..];
+    let stored = compress(&Message::new("orders", 0, longest), Compression::Zlib).unwrap();
+    let restored = decompress(&stored.body, stored.sys_flag, MAX_DECOMPRESSED_BYTES).unwrap();
+    assert_eq!(restored.len(), longest.len());
+}

@@ -7,7 +7,7 @@ use super::properties::property;
 
 /// Bits of a record's system flags (RocketMQ's `MessageSysFlag`).
 pub mod sys_flag {
-    /// The producer compressed the body.
+    /// The stored body is compressed, by the producer or by the store.
     pub const COMPRESSED: i32 = 0x1;
     /// The message may have several tags. This does not affect the hash of the tags.
     pub const MULTI_TAGS: i32 = 0x2;

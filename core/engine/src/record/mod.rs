@@ -22,7 +22,7 @@ mod view;
 #[cfg(test)]
 mod golden_tests;
 
-pub use compression::MAX_DECOMPRESSED_BYTES;
+pub use compression::{Compressed, MAX_DECOMPRESSED_BYTES, compress};
 pub use encode::{COPY_BYTES, Encoding, Stamp, check_record_size, encode, record_bytes, stamp};
 pub(crate) use layout::POSITION;
 pub use layout::{

@@ -236,7 +236,7 @@ impl<'a> MessageView<'a> {
         self.i64_at(self.reconsume_offset() + 4) as u64
     }
 
-    /// Returns the body. A body that the producer compressed is decompressed on each call; any
+    /// Returns the body. A body that is stored compressed is decompressed on each call; any
     /// other body is borrowed from the record without copying.
     ///
     /// # Errors
@@ -253,7 +253,7 @@ impl<'a> MessageView<'a> {
             .map_err(|error| error.with_offset(self.position().get()))
     }
 
-    /// Returns the body as stored: still compressed if the producer compressed it.
+    /// Returns the body as stored: the producer or the store may have compressed it.
     #[must_use]
     pub const fn stored_body(&self) -> &'a [u8] {
         self.body
@@ -274,7 +274,7 @@ impl<'a> MessageView<'a> {
         start..start + self.body.len()
     }
 
-    /// Returns true if the producer compressed the body.
+    /// Returns true if the stored body is compressed, by the producer or by the store.
     #[must_use]
     #[inline]
     pub fn is_compressed(&self) -> bool {

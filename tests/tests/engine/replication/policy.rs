@@ -70,6 +70,7 @@ fn the_options_of_the_group_fail_over_and_those_of_a_machine_do_not() {
     let second_machine = second.with(&[("retention", "1s")]);
     let second = second_machine.open();
     elect(&first, 1, &[&second]);
+    configure(&first, "compression=zlib").unwrap();
     configure(&first, "retention=30d").unwrap();
     configure(&first, "capacity=1GiB").unwrap();
     wait_for(&second, |_| option(&second, "retention") == "30d");
@@ -83,8 +84,9 @@ fn the_options_of_the_group_fail_over_and_those_of_a_machine_do_not() {
     let second = second_machine.open();
     suspend(&first);
     elect(&second, 2, &[&first]);
-    let found = ["retention", "id_window", "capacity"].map(|name| option(&second, name));
-    assert_eq!(found, ["30d", "1h", "0B"]);
+    let found =
+        ["retention", "id_window", "compression", "capacity"].map(|name| option(&second, name));
+    assert_eq!(found, ["30d", "1h", "zlib", "0B"]);
 }
 
 #[test]

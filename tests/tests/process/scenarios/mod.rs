@@ -75,6 +75,7 @@ scenarios! {
     clean,
     closed,
     compressed,
+    compression,
     conditions,
     corrupt,
     cursors,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
-use spanlog::config::Role;
+use spanlog::config::{Compression, Role};
 use spanlog::internal::disk::{Clock, OsDisk};
 use spanlog::repair::Verification;
 use spanlog::{Queue, QueueOptions};
@@ -113,6 +113,20 @@ fn a_batch_whose_response_was_lost_is_stored_once() {
         (1, owner.watermarks().unwrap().appended)
     );
     assert_eq!(bodies(&client), ["lost", "lost", "too"]);
+}
+
+#[test]
+fn a_compressed_message_whose_response_was_lost_is_stored_once() {
+    let dir = tempdir().unwrap();
+    let owner = Store::open(&dir, options().compression(Compression::Zlib)).unwrap();
+    let (client, was_lost) = lossy_client(dir.path());
+    let body = "lost".repeat(1000);
+    assert_eq!(put(&client, &body), 0);
+    assert!(was_lost.load(Ordering::Relaxed));
+    assert_eq!(owner.messages("jobs", 0, QueueOffset::ZERO).count(), 1);
+    let message = client.messages("jobs", 0, QueueOffset::ZERO).next().unwrap().unwrap();
+    assert!(message.view().is_compressed());
+    assert_eq!(message.body(), body.as_bytes());
 }
 
 #[test]

@@ -13,6 +13,7 @@ import java.util.Map;
 import java.util.TreeMap;
 import org.apache.rocketmq.common.message.MessageDecoder;
 import org.apache.rocketmq.common.message.MessageExt;
+import org.apache.rocketmq.common.sysflag.MessageSysFlag;
 import org.apache.rocketmq.store.ConsumeQueue;
 import org.apache.rocketmq.store.GetMessageResult;
 import org.apache.rocketmq.store.GetMessageStatus;
@@ -133,6 +134,13 @@ final class Reading {
         }
         answer.addProperty("offset", message.getQueueOffset());
         describe(message, answer);
+        if ((message.getSysFlag() & MessageSysFlag.COMPRESSED_FLAG) != 0) {
+            MessageExt consumed = MessageDecoder.decode(ByteBuffer.wrap(record), true, true);
+            // A script can set the flag for any body.
+            if (consumed != null) {
+                answer.addProperty("decompressedSha256", sha256(consumed.getBody()));
+            }
+        }
         collectKeys(message);
         return answer;
     }

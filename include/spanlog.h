@@ -817,7 +817,12 @@ typedef struct spanlog_batch_info {
 SPANLOG_API spanlog_status spanlog_batch_get_info(
     const spanlog_batch *batch, spanlog_batch_info *info, spanlog_error **error);
 
-/** A message that was read. It belongs to a batch or a delivery, as do its bytes. */
+/**
+ * A message that was read. It belongs to a batch or a delivery, as do its bytes.
+ *
+ * Its tags, keys and id have to be searched for among the properties, so functions return them:
+ * spanlog_message_tags(), spanlog_message_keys() and spanlog_message_unique_id().
+ */
 struct spanlog_message_view {
     /** The size of this structure in the library. */
     size_t struct_size;
@@ -830,18 +835,6 @@ struct spanlog_message_view {
     spanlog_bytes body;
     /** The body as stored: the producer or the store may have compressed it. */
     spanlog_bytes stored_body;
-    /** The tags, by which consumers filter messages. `data` is NULL if there are none. */
-    spanlog_bytes tags;
-    /**
-     * The keys, by which the message can be looked up, separated by spaces. `data` is NULL if
-     * there are none.
-     */
-    spanlog_bytes keys;
-    /**
-     * The unique id, which the producer assigned or, if it did not, the store. `data` is NULL if
-     * there is none.
-     */
-    spanlog_bytes unique_id;
     /** The encoded record. */
     spanlog_bytes record;
     /** The message's offset in its queue. */
@@ -872,6 +865,25 @@ struct spanlog_message_view {
     /** 0. */
     int32_t reserved;
 };
+
+/**
+ * Returns the tags of a message that was read, by which consumers filter messages. They are valid
+ * as long as the message. `data` is NULL if there are none, or if `message` is NULL.
+ */
+SPANLOG_API spanlog_bytes spanlog_message_tags(const spanlog_message_view *message);
+
+/**
+ * Returns the keys of a message that was read, separated by spaces. They are valid as long as the
+ * message. `data` is NULL if there are none, or if `message` is NULL.
+ */
+SPANLOG_API spanlog_bytes spanlog_message_keys(const spanlog_message_view *message);
+
+/**
+ * Returns the unique id of a message that was read, which the producer assigned or, if it did not,
+ * the store. It is valid as long as the message. `data` is NULL if there is none, or if `message`
+ * is NULL.
+ */
+SPANLOG_API spanlog_bytes spanlog_message_unique_id(const spanlog_message_view *message);
 
 /**
  * Returns the value of a property of a message that was read. It is valid as long as the message.

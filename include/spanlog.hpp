@@ -344,10 +344,12 @@ public:
     /// Returns the body as stored: the producer or the store may have compressed it.
     std::string_view stored_body() const noexcept { return detail::view(raw_->stored_body); }
     /// Returns the tags, by which consumers filter messages.
-    std::string_view tags() const noexcept { return detail::view(raw_->tags); }
+    std::string_view tags() const noexcept { return detail::view(spanlog_message_tags(raw_)); }
     /// Returns the keys, by which the message can be looked up, separated by spaces.
-    std::string_view keys() const noexcept { return detail::view(raw_->keys); }
-    std::string_view unique_id() const noexcept { return detail::view(raw_->unique_id); }
+    std::string_view keys() const noexcept { return detail::view(spanlog_message_keys(raw_)); }
+    std::string_view unique_id() const noexcept {
+        return detail::view(spanlog_message_unique_id(raw_));
+    }
     std::uint64_t queue_offset() const noexcept { return raw_->queue_offset; }
     std::uint64_t position() const noexcept { return raw_->position; }
     std::int64_t born_ms() const noexcept { return raw_->born_ms; }

@@ -38,9 +38,9 @@ int main(int argc, char **argv) {
         const spanlog_message_view *const *messages = spanlog_batch_messages(batch, &count);
         for (size_t at = 0; at < count; at++) {
             const spanlog_message_view *message = messages[at];
+            const spanlog_bytes tags = spanlog_message_tags(message);
             printf("%llu: %.*s [%.*s]\n", (unsigned long long)message->queue_offset,
-                   (int)message->body.len, message->body.data, (int)message->tags.len,
-                   message->tags.data);
+                   (int)message->body.len, message->body.data, (int)tags.len, tags.data);
         }
         spanlog_batch_free(batch);
     }

@@ -56,8 +56,8 @@ fn layouts() -> Vec<Layout> {
             reserved, reserved2, delay_ms, deliver_at_ms, id, ttl_ms,
         }
         spanlog_message_view {
-            struct_size, topic, body, stored_body, tags, keys, unique_id, record, queue_offset,
-            position, prepared_position, born_ms, store_ms, queue, flag, sys_flag, reconsume_times,
+            struct_size, topic, body, stored_body, record, queue_offset, position,
+            prepared_position, born_ms, store_ms, queue, flag, sys_flag, reconsume_times,
             body_status, reserved,
         }
         spanlog_receipt {

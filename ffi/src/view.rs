@@ -10,9 +10,13 @@ use crate::error::spanlog_error;
 use crate::guard::call;
 use crate::input::{In, invalid, versioned};
 use crate::output::{Out, spanlog_bytes};
+use crate::panics::call_or;
 use crate::status::spanlog_status;
 
 /// A message that was read. It belongs to a batch or a delivery, as do its bytes.
+///
+/// Its tags, keys and id have to be searched for among the properties, so functions return them:
+/// spanlog_message_tags(), spanlog_message_keys() and spanlog_message_unique_id().
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_message_view {
@@ -25,14 +29,6 @@ pub struct spanlog_message_view {
     pub body: spanlog_bytes,
     /// The body as stored: the producer or the store may have compressed it.
     pub stored_body: spanlog_bytes,
-    /// The tags, by which consumers filter messages. `data` is NULL if there are none.
-    pub tags: spanlog_bytes,
-    /// The keys, by which the message can be looked up, separated by spaces. `data` is NULL if
-    /// there are none.
-    pub keys: spanlog_bytes,
-    /// The unique id, which the producer assigned or, if it did not, the store. `data` is NULL if
-    /// there is none.
-    pub unique_id: spanlog_bytes,
     /// The encoded record.
     pub record: spanlog_bytes,
     /// The message's offset in its queue.
@@ -77,19 +73,12 @@ impl spanlog_message_view {
         queue_offset: u64,
         body: Result<&[u8], spanlog_status>,
     ) -> Self {
-        let values = view.property_values([property::TAGS, property::KEYS, property::UNIQ_KEY]);
-        let [tags, keys, unique_id] = values.map(|value| {
-            value.map_or(spanlog_bytes::NONE, |value| spanlog_bytes::new(value.as_bytes()))
-        });
         let (topic, queue) = view.destination().unwrap_or((view.topic(), view.queue()));
         Self {
             struct_size: size_of::<Self>(),
             topic: spanlog_bytes::new(topic.as_bytes()),
             body: body.map_or(spanlog_bytes::NONE, spanlog_bytes::new),
             stored_body: spanlog_bytes::new(view.stored_body()),
-            tags,
-            keys,
-            unique_id,
             record: spanlog_bytes::new(view.bytes()),
             queue_offset,
             position: view.position().get(),
@@ -145,6 +134,38 @@ fn parse(message: In<'_, spanlog_message_view>) -> Result<MessageView<'_>> {
     // SAFETY: C code keeps the batch or delivery that contains the record.
     let record = unsafe { message.record.get("record") }?;
     MessageView::parse(record).map_err(|damage| invalid(format!("invalid record: {damage}")))
+}
+
+/// Returns the value of a property, or NULL if there is none or the message is invalid.
+fn property_or_none(message: In<'_, spanlog_message_view>, name: &str) -> spanlog_bytes {
+    call_or(spanlog_bytes::NONE, || {
+        let value = parse(message).ok()?.property(name)?;
+        Some(spanlog_bytes::new(value.as_bytes()))
+    })
+}
+
+/// Returns the tags of a message that was read, by which consumers filter messages. They are valid
+/// as long as the message. `data` is NULL if there are none, or if `message` is NULL.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_message_tags(message: In<'_, spanlog_message_view>) -> spanlog_bytes {
+    property_or_none(message, property::TAGS)
+}
+
+/// Returns the keys of a message that was read, separated by spaces. They are valid as long as the
+/// message. `data` is NULL if there are none, or if `message` is NULL.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_message_keys(message: In<'_, spanlog_message_view>) -> spanlog_bytes {
+    property_or_none(message, property::KEYS)
+}
+
+/// Returns the unique id of a message that was read, which the producer assigned or, if it did not,
+/// the store. It is valid as long as the message. `data` is NULL if there is none, or if `message`
+/// is NULL.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_message_unique_id(
+    message: In<'_, spanlog_message_view>,
+) -> spanlog_bytes {
+    property_or_none(message, property::UNIQ_KEY)
 }
 
 /// Returns the value of a property of a message that was read. It is valid as long as the message.

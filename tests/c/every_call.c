@@ -89,6 +89,9 @@ static void call_with_null(void) {
     (void)spanlog_batch_messages(NULL, NULL);
     spanlog_batch_free(NULL);
     check("spanlog_batch_get_info", spanlog_batch_get_info(NULL, NULL, &error), ANY_ERROR);
+    (void)spanlog_message_tags(NULL);
+    (void)spanlog_message_keys(NULL);
+    (void)spanlog_message_unique_id(NULL);
     check("spanlog_message_property", spanlog_message_property(NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_message_property_at", spanlog_message_property_at(NULL, 0, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_flush", spanlog_store_flush(NULL, &error), ANY_ERROR);

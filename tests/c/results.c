@@ -63,9 +63,9 @@ void put_message(cJSON *object, const spanlog_message_view *message) {
     cJSON *body = message->body.data ? hex_of(message->body) : cJSON_CreateNull();
     cJSON_AddItemToObject(object, "body", body);
     cJSON_AddItemToObject(object, "stored_body", hex_of(message->stored_body));
-    cJSON_AddItemToObject(object, "tags", json_of(message->tags));
-    cJSON_AddItemToObject(object, "keys", keys_of(message->keys));
-    cJSON_AddItemToObject(object, "unique_id", json_of(message->unique_id));
+    cJSON_AddItemToObject(object, "tags", json_of(spanlog_message_tags(message)));
+    cJSON_AddItemToObject(object, "keys", keys_of(spanlog_message_keys(message)));
+    cJSON_AddItemToObject(object, "unique_id", json_of(spanlog_message_unique_id(message)));
     put_number(object, "queue", message->queue);
     put_number(object, "queue_offset", message->queue_offset);
     put_number(object, "position", message->position);

@@ -63,9 +63,10 @@ static void all_message_fields_are_read_back(void) {
     const spanlog_message_view *found = spanlog_batch_messages(batch, &count)[0];
     CHECK(count == 1 && found->queue == 3 && found->flag == -5 && found->reconsume_times == 2);
     CHECK(found->body.len == 11 && memcmp(found->body.data, "two\0teapots", 11) == 0);
-    CHECK(is(found->topic, "orders") && is(found->tags, "kitchen") && is(found->keys, "k1 k2"));
+    CHECK(is(found->topic, "orders") && is(spanlog_message_tags(found), "kitchen"));
+    CHECK(is(spanlog_message_keys(found), "k1 k2"));
     CHECK(found->born_ms == 1700000000123 && found->store_ms == receipt.store_ms);
-    CHECK(found->position == receipt.position && found->unique_id.len == 32);
+    CHECK(found->position == receipt.position && spanlog_message_unique_id(found).len == 32);
     spanlog_bytes name, value;
     CHECK(spanlog_message_property(found, "region", &value, NULL) == SPANLOG_STATUS_OK);
     CHECK(is(value, "north"));
@@ -86,6 +87,10 @@ static void batch_outlives_its_store(void) {
     CHECK_OK(spanlog_store_close(store, &error), error);
     size_t count = 0;
     CHECK(is(spanlog_batch_messages(batch, &count)[0]->body, "still here") && count == 1);
+    const spanlog_message_view *message = spanlog_batch_messages(batch, NULL)[0];
+    CHECK(spanlog_message_unique_id(message).len == 32);
+    CHECK(spanlog_message_tags(message).data == NULL && spanlog_message_keys(message).data == NULL);
+    CHECK(spanlog_message_unique_id(NULL).data == NULL);
     spanlog_batch_free(batch);
     spanlog_batch_free(batch);
     CHECK(spanlog_batch_messages(batch, &count) == NULL && count == 0);

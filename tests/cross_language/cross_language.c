@@ -34,10 +34,12 @@ static void print_one(const spanlog_message_view *message) {
     spanlog_bytes region = {NULL, 0};
     CHECK(spanlog_message_property(message, "region", &region, NULL) == SPANLOG_STATUS_OK);
     printf("%u %llu %d ", message->queue, (unsigned long long)message->queue_offset, message->flag);
-    if (message->tags.len == 0) printf("-");
-    printf("%.*s ", (int)message->tags.len, message->tags.data);
-    for (size_t at = 0; at < message->keys.len; at++) {
-        putchar(message->keys.data[at] == ' ' ? ',' : message->keys.data[at]);
+    const spanlog_bytes tags = spanlog_message_tags(message);
+    const spanlog_bytes keys = spanlog_message_keys(message);
+    if (tags.len == 0) printf("-");
+    printf("%.*s ", (int)tags.len, tags.data);
+    for (size_t at = 0; at < keys.len; at++) {
+        putchar(keys.data[at] == ' ' ? ',' : keys.data[at]);
     }
     printf(" %.*s ", (int)region.len, region.data);
     for (size_t at = 0; at < message->body.len; at++) {

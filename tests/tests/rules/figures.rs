@@ -43,6 +43,7 @@ const C_FUNCTIONS: Record = &[
     (3, "topics have limits, a report, and errors of their own"),
     (2, "a scrub can be started and watched"),
     (1, "every language can make a backup"),
+    (3, "a read does not search for tags, keys and ids, which few callers want"),
 ];
 
 /// A type with more methods does several jobs.

@@ -277,7 +277,7 @@ impl Health {
             self.advise("look for more", "scrub");
             self.advise("heal them from a backup", "disks restore BACKUP");
             self.advise("if its disk has bad sectors, move the other records", &drain);
-            self.advise("to give the damaged ones up, stop the program", "repair");
+            self.advise("then, to give the damaged ones up, stop the program", "repair");
         }
         if let Some(why) = &directory.slow {
             self.add(Kind::Slow, format!("{name} is slow"), why);
@@ -446,8 +446,19 @@ pub fn refusal(reports: &Reports) -> Option<&str> {
     let is_full = reports.metrics.as_ref().is_some_and(|metrics| metrics.is_full);
     let no_space = is_full.then_some("no directory has space for a new segment");
     let leader = live_replication(reports).filter(|one| one.state == ReplicationState::Leading);
-    let no_followers = leader.and_then(|report| report.problem.as_deref());
+    let no_followers = leader.filter(|one| !only_heals(one)).and_then(|one| one.problem.as_deref());
     reports.inspection.refused.as_deref().or(no_space).or(no_followers)
+}
+
+/// Returns true if a leader or a follower is being healed, and appends have enough followers.
+fn only_heals(leader: &Replication) -> bool {
+    let followers = &leader.followers;
+    let is_healing = leader.missing_bytes > 0
+        || followers.iter().any(|one| one.is_connected && !one.is_complete);
+    let in_sync = followers.iter().filter(|one| one.is_in_sync);
+    is_healing
+        && in_sync.clone().all(|one| one.is_connected)
+        && in_sync.count() >= leader.min_followers as usize
 }
 
 /// Returns the report of the store's owner. The files only have the saved role.
@@ -497,6 +508,25 @@ mod tests {
         }
         let are_warnings = Kind::NAMES.map(|(kind, _)| kind.error_kind().is_none());
         assert!(are_warnings.is_sorted(), "the first problem decides about the health");
+    }
+
+    #[test]
+    fn healing_explains_a_problem_only_while_appends_have_their_followers() {
+        let only_heals = |is_connected: bool, is_in_sync: bool, is_complete: bool| {
+            let follower = serde_json::json!({
+                "address": "", "incarnation": 1, "position": 0, "is_rocketmq": false, "lag_ms": 0,
+                "is_connected": is_connected, "is_in_sync": is_in_sync, "is_caught_up": true,
+                "is_complete": is_complete,
+            });
+            let mut leader = Replication::default();
+            leader.min_followers = 1;
+            leader.followers = vec![serde_json::from_value(follower).unwrap()];
+            only_heals(&leader)
+        };
+        assert!(only_heals(true, true, false));
+        assert!(!only_heals(true, true, true));
+        assert!(!only_heals(true, false, false));
+        assert!(!only_heals(false, true, false));
     }
 
     #[test]

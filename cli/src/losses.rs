@@ -23,7 +23,7 @@ pub fn summary<'a>(losses: impl IntoIterator<Item = &'a Loss>) -> Option<String>
     let to_ms = losses.last()?.to_ms;
     let mut messages = counted(losses.iter().map(|loss| loss.messages).sum(), "message");
     if losses.iter().any(|loss| loss.is_unindexed()) {
-        messages += " and records that no queue has indexed";
+        messages += " and unidentified records";
     }
     let bytes = HumanBytes(losses.iter().map(|loss| loss.bytes).sum());
     let queues = losses.iter().flat_map(|loss| &loss.queues);

@@ -88,7 +88,7 @@ pub struct Initial;
 
 impl Flags for Initial {
     fn lists(option: &OptionInfo) -> bool {
-        option.scope != OptionScope::Opening || option.name == "adopt"
+        option.scope != OptionScope::Opening || matches!(option.name, "adopt" | "allow_offline")
     }
 }
 

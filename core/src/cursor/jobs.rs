@@ -5,6 +5,8 @@ use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::choices;
 use spanlog_engine::record::MessageView;
 
+use crate::cursor::letters::CORRUPT;
+
 /// Number of bytes of a body that a listing shows.
 const TEXT_BYTES: usize = 1024;
 
@@ -85,16 +87,18 @@ pub struct JobReport {
 }
 
 impl JobReport {
-    /// Returns what the record of a job contains.
+    /// Returns what the record of a job contains. A corrupt one shows no id, keys or text.
     pub(crate) fn of(state: JobState, queue: u32, view: &MessageView<'_>) -> Self {
-        let body = view.body().unwrap_or_default();
+        let is_intact = view.verify().is_ok() && view.property(CORRUPT).is_none();
+        let intact = Some(view).filter(|_| is_intact);
+        let body = intact.and_then(|view| view.body().ok()).unwrap_or_default();
         Self {
             state,
             queue,
             queue_offset: None,
             position: view.position(),
-            id: view.unique_id().map(str::to_owned),
-            keys: view.keys().map(str::to_owned).collect(),
+            id: intact.and_then(MessageView::unique_id).map(str::to_owned),
+            keys: intact.into_iter().flat_map(MessageView::keys).map(str::to_owned).collect(),
             attempts: 0,
             store_ms: view.store_ms(),
             due_ms: None,

@@ -13,7 +13,11 @@ use spanlog_engine::engine::backfill::advance_for;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::condition::{WaitCondition, WaitTarget};
 use spanlog_engine::index::consume_queue::ConsumeQueue;
-use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue, read_where};
+use spanlog_engine::log::is_damage_at;
+use spanlog_engine::options::OnDamage;
+use spanlog_engine::read::{
+    Batch, ReadLimits, ReadStatus, end_batch, location_of, read_filtered, read_queue, read_where,
+};
 use spanlog_engine::record::MessageView;
 
 use crate::cursor::dead_letter::{Attempts, MAX_BATCHES, MOVE_MS};
@@ -393,6 +397,7 @@ impl Member {
             let read = || read_queue(&self.engine, name, first, limits);
             read_at(&self.engine, name, (first, progress.moved.place(from)), &|_| true, read)?
         };
+        self.end_before_damage(&mut batch, first, delivery.settings)?;
         let next = batch.next();
         if self.skip_deleted(id, progress, delivery, batch.kept_from()) {
             return Ok((progress.next(), false));
@@ -436,6 +441,32 @@ impl Member {
             _ => from,
         };
         Ok((end, has_met_loss || from < progress.moved.end()))
+    }
+
+    /// Ends a batch from `first` on before its first corrupt message, if the cursor has to wait for
+    /// that: to keep its order, or because a peer is about to heal it. Otherwise only the consumer
+    /// verifies the messages, and a corrupt one uses an attempt.
+    fn end_before_damage(
+        &self,
+        batch: &mut Batch,
+        first: QueueOffset,
+        settings: Settings,
+    ) -> Result<()> {
+        let log = self.engine.log();
+        let waits = settings.ordered() || log.raw().expects_repair();
+        if !waits || self.engine.options().on_damage == OnDamage::Skip {
+            return Ok(());
+        }
+        let found = batch.iter().find_map(|stored| {
+            let error = stored.decode_verified().err()?;
+            is_damage_at(log, location_of(&stored), &error).then(|| (stored.queue_offset(), error))
+        });
+        match found {
+            Some((offset, error)) if offset == first => return Err(error),
+            Some((offset, _)) => end_batch(batch, offset),
+            None => {}
+        }
+        Ok(())
     }
 
     /// Reads the messages that match the cursor's filter, including the moved ones.

@@ -87,6 +87,17 @@ impl LocalStore {
                 outcome => return outcome,
             }
         }
+        if can_refetch && options.group.is_some() && options.on_damage == OnDamage::Refuse {
+            match Self::open_with(disk, clock, root, &with_implied(options, false)?) {
+                Err(error) if error.kind() == ErrorKind::Corrupt && !options.read_only => {
+                    log::warn!("another node has to replace what is damaged: {error}");
+                    // First, so that no crash leaves a shorter log that could win an election.
+                    save_lack_of_end(disk.as_ref(), root)?;
+                }
+                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline) => {}
+                outcome => return outcome,
+            }
+        }
         Self::open_with(disk, clock, root, &with_implied(options, can_refetch)?)
     }
 

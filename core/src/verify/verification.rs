@@ -9,14 +9,17 @@ use serde::Serialize;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::watermark::Published;
 use spanlog_engine::directory::Fault;
-use spanlog_engine::disk::{Clock, Disk, OsDisk, is_denied, is_out_of_resources};
+use spanlog_engine::disk::{Clock, Disk, OsDisk, is_denied, is_device_error, is_out_of_resources};
 use spanlog_engine::engine::damage::note_damage;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::segment::Segment;
 use spanlog_engine::files::{StoreFile, with_remedy};
-use spanlog_engine::log::{DamageCause, DamageList, DamagedRange, Scan, StopReason, written_after};
+use spanlog_engine::log::{
+    DamageCause, DamageList, Damaged, DamagedRange, Scan, StopReason, written_after,
+};
 use spanlog_engine::options::Table;
-use spanlog_engine::recovery::Survey;
+use spanlog_engine::record::MessageView;
+use spanlog_engine::recovery::{Survey, pass_bad_sector};
 
 use crate::finding::{Finding, FindingKind, VerificationReport};
 use crate::handle::Store;
@@ -346,19 +349,24 @@ impl Verification {
 
     fn step_log(&mut self) -> Result<()> {
         assert!(self.end.is_none(), "the log is read once");
-        let report = &mut self.report;
         let step_bytes = self.survey.disk.limits().step_bytes;
-        let stopped = self.scan.step(step_bytes, &mut |view| {
+        let Self { survey, scan, queues, keys, report, .. } = self;
+        let mut visit = |view: MessageView<'_>| {
             report.result.records += 1;
             if view.position() < report.start() {
                 return Ok(());
             }
-            self.queues.record(&view, &self.survey.queues, report)?;
-            self.keys.record(&view, report)
-        });
-        let outcome = match stopped {
+            queues.record(&view, &survey.queues, report)?;
+            keys.record(&view, report)
+        };
+        let mut sectors = Vec::new();
+        let outcome = match scan.step(step_bytes, &mut visit) {
             Ok(None) => Ok(()),
             Ok(Some(stop)) => self.handle_stop(&stop),
+            Err(error) if is_device_error(&error) => {
+                pass_bad_sector(survey, scan, error, &mut visit, &mut sectors)
+                    .and_then(|has_ended| self.report_sectors(sectors, has_ended))
+            }
             Err(error) => Err(error),
         };
         outcome.or_else(|error| {
@@ -367,6 +375,19 @@ impl Verification {
             }
             self.skip_unreadable(error)
         })
+    }
+
+    /// Reports the records that the scan has passed because of bad sectors.
+    fn report_sectors(&mut self, sectors: Vec<Damaged>, has_ended: bool) -> Result<()> {
+        for Damaged { range, path, reason, .. } in sectors {
+            let base = self.base_of(range.start);
+            let finding = Finding::new(FindingKind::Unreadable, path, reason);
+            let finding = finding.with_bytes(range.start.since(base)..range.end.since(base));
+            self.report.add(finding.with_range(range.clone()));
+            self.suspect(&range, DamageCause::Unreadable);
+            self.report.add_unreadable(range);
+        }
+        if has_ended { self.finish_log(self.scan.position()) } else { Ok(()) }
     }
 
     /// Reports why the scan stopped: at the end of the log, or at corruption, which is skipped.
@@ -492,7 +513,7 @@ impl Verification {
         Ok(())
     }
 
-    /// Continues in the next segment if the device fails to read this one.
+    /// Continues in the next segment if no sector of this one explains why it cannot be read.
     fn skip_unreadable(&mut self, error: Error) -> Result<()> {
         let at = self.scan.position();
         let Some(segment) = self.survey.snapshot.from(at).cloned() else { return Err(error) };

@@ -8,6 +8,7 @@ use spanlog::config::{OnDamage, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::Disk;
+use spanlog::jobs::JobState;
 use spanlog::read::PropertyFilter;
 use spanlog::repair::{RepairPlan, Verification};
 use spanlog::report::Damaged;
@@ -419,6 +420,50 @@ fn an_ordered_cursor_waits_at_a_bad_sector() {
     assert_eq!(consume(&cursor).unwrap_err().kind(), ErrorKind::Io);
     subject.machine.end_faults();
     assert_eq!(consume(&cursor).unwrap(), ((touched[0]..COUNT).collect(), vec![]));
+}
+
+#[test]
+fn an_ordered_cursor_waits_at_a_corrupt_body_without_using_attempts() {
+    let subject = Subject::new();
+    subject.store.backup("/backup").unwrap();
+    subject.flip(1000);
+    let cursor = subject.cursor(CursorOptions::new().ordered(true).max_attempts(1));
+    for _ in 0..3 {
+        assert_eq!(consume(&cursor).unwrap_err().kind(), ErrorKind::Corrupt);
+        subject.probe_after(HOUR_MS);
+    }
+    subject.store.restore("/backup").unwrap();
+    assert_eq!(consume(&cursor).unwrap(), ((20..COUNT).collect(), vec![]));
+}
+
+#[test]
+fn a_list_of_jobs_shows_no_corrupt_bytes() {
+    let subject = Subject::new();
+    subject.flip(100);
+    let cursor = subject.cursor(CursorOptions::new());
+    let list = |state| subject.store.jobs(TOPIC, cursor.name(), state, 100).unwrap();
+    let ready = list(JobState::Ready);
+    let blank = ready.iter().filter(|job| job.text.is_empty() && job.id.is_none());
+    assert_eq!(Vec::from_iter(blank.map(|job| job.position)), [subject.records[20].start]);
+    let delivery = cursor.poll(ReadLimits::new().max_messages(21), Duration::ZERO).unwrap();
+    cursor.dead_letter(delivery.iter().last().unwrap().lease(), None).unwrap();
+    assert_eq!(list(JobState::Dead)[0].text, "");
+}
+
+#[test]
+fn a_verification_continues_after_a_bad_sector() {
+    let subject = Subject::new();
+    subject.store.close().unwrap();
+    let touched = subject.spoil_sector(1);
+    subject.flip(1000);
+    let Machine { disk, clock, .. } = &subject.machine;
+    let mut check = Verification::on(disk.clone(), clock.clone(), ROOT, &options()).unwrap();
+    check.run().unwrap();
+    let ranges = Vec::from_iter(check.findings().iter().map(|found| found.range.clone().unwrap()));
+    let [first, last] = [touched[0], touched[touched.len() - 1]].map(|at| at as usize);
+    let unreadable = subject.records[first].start..subject.records[last].end;
+    assert_eq!(ranges, [unreadable, subject.records[20].clone()]);
+    assert_eq!(check.report().records, COUNT - touched.len() as u64 - 1);
 }
 
 #[test]

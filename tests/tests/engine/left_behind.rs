@@ -407,7 +407,7 @@ fn the_last_messages_of_a_queue_are_reported_as_torn_after_a_crash() {
             let store = crashed.open(bare_options().read_only(read_only));
             let [loss] = &store.losses().unwrap()[..] else { panic!("{:?}", store.losses()) };
             assert_eq!((loss.is_offline, loss.positions.start), (false, torn));
-            assert!(loss.to_string().starts_with("records that no queue has indexed"), "{loss}");
+            assert!(loss.to_string().starts_with("unidentified records"), "{loss}");
         }
     }
 }

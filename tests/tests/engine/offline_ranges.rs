@@ -262,7 +262,13 @@ fn no_offset_is_reused_without_a_disk_the_queues_and_the_offset_table() {
     machine.mem.lose("/store/consumequeue".as_ref());
     machine.mem.lose("/store/.spanlog/queues".as_ref());
     machine.set_unmounted(Some(&first));
-    let store = machine.open(options().allow_offline(true));
-    let error = store.append(&Message::new("early", 0, b"")).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Offline);
+    // No checkpoint of these openings may pass for a complete one.
+    for _ in 0..3 {
+        let store = machine.open(options().allow_offline(true));
+        let error = store.append(&Message::new("early", 0, b"")).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Offline);
+    }
+    machine.end_faults();
+    let receipt = machine.open(options()).append(&Message::new("early", 0, b"")).unwrap();
+    assert_eq!(receipt.queue_offset.get(), 1);
 }

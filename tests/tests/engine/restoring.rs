@@ -238,6 +238,68 @@ fn a_message_that_a_repair_has_removed_is_lost_until_it_is_restored() {
     }
 }
 
+/// Returns a closed store with a complete backup, and the positions of an early message and of a
+/// later one. That is number `before` of the topic "slow", and `after` more follow it.
+fn with_slow_topic(before: usize, after: usize) -> (Arc<MemDisk>, [Position; 2]) {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, "slow", before);
+    let early = append(&store, TOPIC, COUNT - 3)[5];
+    let late = append(&store, "slow", 1 + after)[0];
+    append(&store, TOPIC, 3);
+    store.backup(BACKUP).unwrap();
+    (disk, [early, late])
+}
+
+/// A rebuilt queue cannot tell which of the two ranges had its message.
+#[test]
+fn both_messages_that_a_repair_has_removed_are_restored() {
+    for (before, after) in [(0, 0), (0, 1), (2, 0), (2, 1)] {
+        for skipped in [0, 1] {
+            println!("{before} before, {after} after, {skipped} skipped");
+            let (disk, positions) = with_slow_topic(before, after);
+            let store = open(&disk, options()).unwrap();
+            let places = positions.map(|position| locate(&store, position));
+            store.close().unwrap();
+            places[skipped..].iter().for_each(|place| flip(&disk, place));
+            repair(&disk, ROOT);
+            let store = open(&disk, options()).unwrap();
+            let lost: u64 = store.losses().unwrap().iter().map(|loss| loss.messages).sum();
+            assert_eq!(lost as usize, 2 - skipped);
+            restore_and_close(&disk, &store);
+            let store = open(&disk, options()).unwrap();
+            assert_eq!(readable(&store, "slow"), before + 1 + after);
+            assert_eq!(store.losses().unwrap(), []);
+        }
+    }
+}
+
+#[test]
+fn an_update_adds_both_messages_that_a_repair_has_removed_from_a_backup() {
+    let (disk, positions) = with_slow_topic(1, 1);
+    let store = open(&disk, options()).unwrap();
+    append(&store, "other", 15);
+    store.backup(BACKUP).unwrap();
+    let backup = open_backup(&disk);
+    let places = positions.map(|position| locate(&backup, position));
+    backup.close().unwrap();
+    places.iter().for_each(|place| flip(&disk, place));
+    repair(&disk, BACKUP);
+    store.backup(BACKUP).unwrap();
+    let backup = open_backup(&disk);
+    assert_eq!([readable(&backup, TOPIC), readable(&backup, "slow")], [COUNT, 3]);
+    assert_eq!(backup.losses().unwrap(), []);
+}
+
+#[test]
+fn the_last_message_is_restored_together_with_an_earlier_one() {
+    let (disk, store, positions) = backed_up();
+    let places = [5, COUNT - 1].map(|offset| locate(&store, positions[offset]));
+    store.close().unwrap();
+    places.iter().for_each(|place| flip(&disk, place));
+    restore_and_close(&disk, &open(&disk, skipping()).unwrap());
+}
+
 #[test]
 fn a_message_is_restored_although_its_repair_was_interrupted() {
     let (original, store, positions) = backed_up();

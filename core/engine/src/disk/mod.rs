@@ -37,8 +37,9 @@ pub use mem::MemDisk;
 pub use monitor::DiskActivity;
 pub use os::{
     CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, LOCK, MAX_WHOLE_FILE_BYTES, OsDisk,
-    PRIVATE_DIR, descriptor_limit, effective_user, is_out_of_resources, open_dir, parent_of, poll,
-    process_number, random_number, refresh_guard, wait_readable, without_forks, without_signals,
+    PRIVATE_DIR, descriptor_limit, effective_user, is_device_error, is_out_of_resources, open_dir,
+    parent_of, poll, process_number, random_number, refresh_guard, wait_readable, without_forks,
+    without_signals,
 };
 pub use pool::{Call, Job, Pool, sleep, start_thread};
 pub use read_only::ReadOnlyDisk;
@@ -48,7 +49,7 @@ pub(crate) use access::{check_access, is_inaccessible, is_not_found, list_if_exi
 pub(crate) use map::Hint;
 pub(crate) use monitor::{Flush, RECENT_FLUSHES};
 pub(crate) use monitored::MonitoredDisk;
-pub(crate) use os::{UNNAMED_PREFIX, is_device_error, lacks_space, ok_unless_exhausted, timed};
+pub(crate) use os::{UNNAMED_PREFIX, lacks_space, ok_unless_exhausted, timed};
 pub(crate) use pool::{is_pooled, ready};
 
 use std::fmt::{self, Debug};

@@ -26,9 +26,14 @@ pub fn review_damage(engine: &Engine) {
     review(engine, if has_scrub_thread { Effort::Brief } else { Effort::Patient });
 }
 
-/// Like [`review_damage`], but reads the file only once, and leaves long examinations to the scrub.
+/// Like [`review_damage`], but leaves long examinations to the scrub. It reads the file again only
+/// in a node, which heals what others have found without being asked.
 pub(crate) fn review_briefly(engine: &Engine) {
-    load_damage(engine);
+    if engine.log.damage.peers.get().is_some() {
+        reload_damage(engine);
+    } else {
+        load_damage(engine);
+    }
     review(engine, Effort::Brief);
 }
 

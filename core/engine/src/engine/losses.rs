@@ -161,9 +161,8 @@ pub(crate) fn record_fillers(
         range.runs.extend(known.runs.into_iter().filter(|(name, _)| !names.contains(name)));
     }
     // The fillers of the others replace no message.
-    for range in described.into_iter().filter(|range| !range.runs.is_empty()) {
-        ranges.push(MissingRange { bytes: 0, ..range });
-    }
+    described.retain(|range| !range.runs.is_empty());
+    add_filled(&mut ranges, described);
     list.known.ranges = Some(Arc::new(ranges));
     engine.losses.count_change();
     list.save()
@@ -187,10 +186,25 @@ fn read_described(engine: &Engine) -> Result<Vec<MissingRange>> {
     let unindexed = joined(unindexed.map(|range| range.positions.clone()).collect());
     // A gap without runs may have been saved during a backfill.
     ranges.retain(|range| !range.runs.is_empty());
-    for range in describe(engine, &unindexed)? {
-        ranges.push(MissingRange { bytes: 0, ..range });
-    }
+    add_filled(&mut ranges, describe(engine, &unindexed)?);
     Ok(ranges)
+}
+
+/// Adds ranges with fillers to the lost ones. A rebuilt queue cannot tell which of two ranges had a
+/// message. It counts for the first one, but both are listed, so that a restore looks in both.
+fn add_filled(ranges: &mut Vec<MissingRange>, filled: Vec<MissingRange>) {
+    let mut claimed = OffsetSet::default();
+    for mut range in ranges.clone() {
+        claimed.claim(&mut range);
+    }
+    let listed = joined(ranges.iter().map(|range| range.positions.clone()).collect());
+    for mut range in filled {
+        claimed.claim(&mut range);
+        let is_new = !without(std::slice::from_ref(&range.positions), &listed).is_empty();
+        if is_new || !range.runs.is_empty() {
+            ranges.push(MissingRange { bytes: 0, ..range });
+        }
+    }
 }
 
 /// Reads the lost ranges, and returns true if there are any.

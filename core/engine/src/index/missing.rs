@@ -37,8 +37,8 @@ pub struct Loss {
     pub positions: Range<Position>,
     /// Number of bytes of the missing segments. A segment that was restored in part does not count.
     pub bytes: u64,
-    /// Number of missing messages. After a crash, it lacks unflushed ones that were the last of
-    /// their queues, and may then be 0.
+    /// Number of missing messages. It may be 0: after a crash, it lacks unflushed ones that were
+    /// the last of their queues, and after a repair, a message may count for an earlier loss.
     pub messages: u64,
     /// Store time of a message just before the missing ones, in milliseconds since 1970, if there
     /// is one.
@@ -126,7 +126,7 @@ impl fmt::Display for Loss {
         let state = if self.is_offline { "offline" } else { "lost" };
         let verb = if self.messages == 1 { "message is" } else { "messages are" };
         if self.is_unindexed() {
-            write!(f, "records that no queue has indexed are {state}")?;
+            write!(f, "unidentified records are {state}")?;
         } else {
             write!(f, "{} {verb} {state}", self.messages)?;
         }

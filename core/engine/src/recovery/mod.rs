@@ -22,5 +22,5 @@ mod survey;
 
 pub use open::{Opened, open, open_with_gaps, unique_ids};
 pub use rewind::Rewind;
-pub use scan::Recovery;
+pub use scan::{Recovery, pass_bad_sector};
 pub use survey::{Gaps, Survey, condemn_log, find_root};

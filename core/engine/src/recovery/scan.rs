@@ -309,7 +309,7 @@ fn may_skip(survey: &Survey, error: &Error) -> bool {
 ///
 /// # Errors
 /// The `error` of the scan, if nothing shows where the log continues or ends.
-fn pass_bad_sector(
+pub fn pass_bad_sector(
     survey: &Survey,
     scan: &mut Scan,
     error: Error,

@@ -12,6 +12,7 @@ use spanlog::repair::{RepairPlan, Verification};
 use spanlog::report::{Replication, ReplicationState};
 use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, check, fixed_clock, survivors, try_append,
@@ -316,6 +317,69 @@ fn a_leader_that_restarts_with_a_wrong_disk_ranks_last_and_catches_up() {
         drop(restarted);
         machine.verify();
     }
+}
+
+/// Without its offset table, recovery reads the whole log.
+#[test]
+fn a_member_that_has_truncated_acknowledged_records_cannot_lead() {
+    let (machines, stores, _link) = trio(true);
+    let positions = Vec::from_iter((0..9).map(|at| try_append(&stores[0], at).unwrap().position));
+    stores[1..].iter().for_each(|follower| wait_for_copy(follower, &stores[0]));
+    let killed = machines.each_ref().map(|machine| machine.with_disk(machine.disk.kill()));
+    drop(stores);
+    for (machine, position) in killed.iter().zip(&positions[3..]) {
+        machine.disk.lose(&Path::new(ROOT).join(".spanlog/queues"));
+        flip(machine, *position);
+    }
+    for _ in 0..2 {
+        let stores = killed.each_ref().map(Machine::open);
+        let reports = stores.each_ref().map(report);
+        let is_whole = |seen: &Replication| seen.flushed > positions[8];
+        assert!(reports.iter().all(|seen| !seen.can_lead || is_whole(seen)), "{reports:?}");
+        known_fault("corrupt-ends-elect-no-leader", reports.iter().any(is_whole));
+    }
+}
+
+#[test]
+fn a_job_that_a_peer_heals_uses_no_attempt() {
+    let machines = group::<2>();
+    let stores = machines.each_ref().map(Machine::open);
+    elect(&stores[0], 1, &[&stores[1]]);
+    let position = try_append(&stores[0], 0).unwrap().position;
+    wait_for_copy(&stores[1], &stores[0]);
+    flip(&machines[0], position);
+    let cursor = stores[0].cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    wait_for(&stores[0], |_| match cursor.poll(ReadLimits::new(), Duration::ZERO) {
+        Ok(delivery) => {
+            let job = delivery.iter().next().unwrap();
+            job.decode_verified().unwrap();
+            assert_eq!(job.attempt(), 1);
+            true
+        }
+        Err(error) => {
+            assert_eq!(error.kind(), ErrorKind::Corrupt);
+            false
+        }
+    });
+}
+
+#[test]
+fn a_node_heals_what_a_verification_in_another_process_has_found() {
+    let machines = group::<2>();
+    let stores = machines.each_ref().map(Machine::open);
+    elect(&stores[0], 1, &[&stores[1]]);
+    let position = try_append(&stores[0], 0).unwrap().position;
+    append(&stores[0], 1..40);
+    wait_for_copy(&stores[1], &stores[0]);
+    flip(&machines[1], position);
+    let disk = machines[1].disk.clone();
+    let mut verification = Verification::on(disk, fixed_clock(), ROOT, &bare_options()).unwrap();
+    verification.run().unwrap();
+    verification.note_damage();
+    // A report of this node would read the list of damage.
+    let path = format!("{ROOT}/commitlog/{:020}", 0);
+    let first = |machine: &Machine| machine.disk.read(path.as_ref()).unwrap();
+    wait_for(&stores[0], |_| first(&machines[0]) == first(&machines[1]));
 }
 
 /// It sends records while it flushes them, so its standby may have some that it loses.

@@ -40,16 +40,14 @@ pub use file_system::OsDisk;
 pub use fork::{CloseOnFork, process_number, without_forks};
 pub use guard::refresh_guard;
 pub use opening::{LOCK, MAX_WHOLE_FILE_BYTES, PRIVATE_DIR, open_dir, parent_of};
-pub use resources::is_out_of_resources;
+pub use resources::{is_device_error, is_out_of_resources};
 pub use signals::without_signals;
 pub use system::EVENT_DESCRIPTORS;
 
 pub(crate) use event::timed;
 pub(crate) use fork::{ForkDelay, UnmapOnFork};
 pub(crate) use paths::UNNAMED_PREFIX;
-pub(crate) use resources::{
-    check_room_for_thread, is_device_error, lacks_space, ok_unless_exhausted,
-};
+pub(crate) use resources::{check_room_for_thread, lacks_space, ok_unless_exhausted};
 
 pub(super) use calls::{coarse_steady_ms, local_hour, steady_ms, uptime_ms, wall_ms};
 pub(super) use guard::{guarded_copy, guarded_touch, renew_guard};

@@ -35,7 +35,8 @@ const DEVICE_ERRORS: &[i32] = &[
 
 /// Returns true if a call of a disk has failed because of the device or its file system, and not
 /// because of a name, a permission, or a lack of space or process resources.
-pub(crate) fn is_device_error(error: &Error) -> bool {
+#[must_use]
+pub fn is_device_error(error: &Error) -> bool {
     if error.kind() != ErrorKind::Io {
         return false;
     }

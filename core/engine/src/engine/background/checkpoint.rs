@@ -152,7 +152,12 @@ impl<'a> Checkpointer<'a> {
             || checkpoints.built_with_gaps()
             || engine.queues.has_lost_file();
         let known = if needs_rebuild { None } else { last };
-        let table = OffsetTable { position, start, last: known, queues, times, backfill };
+        let mut table = OffsetTable { position, start, last: known, queues, times, backfill };
+        if checkpoints.built_with_gaps() && engine.log.status.is(LogState::EndMissing) {
+            // Offline records may have later offsets. So the table must not reach the end of the
+            // log, or the next opening would append after its offsets.
+            table.position = Position::new(position.get().saturating_sub(1)).max(start);
+        }
         let offset_table = table.encode();
         // The start of the log goes first: the offset table, whose minimum offsets follow from it,
         // must not be ahead of it.

@@ -29,7 +29,8 @@ pub struct MissingRange {
 
 impl MissingRange {
     /// Returns true if fillers have replaced records of which no message is known. After a crash,
-    /// nothing shows those that were the last ones of their queues.
+    /// nothing shows those that were the last ones of their queues. Or they count for an earlier
+    /// range.
     #[must_use]
     pub fn is_unindexed(&self) -> bool {
         self.is_partial() && self.runs.is_empty()

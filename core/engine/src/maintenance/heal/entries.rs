@@ -238,6 +238,10 @@ impl<'a> Entries<'a> {
         if self.has_new() || !self.holes.is_empty() {
             engine.write_entries_to(engine.indexed())?;
         }
+        if ends_later {
+            // No new record shows that these fillers are only in memory.
+            engine.write_entries(false);
+        }
         let mut starts_earlier = false;
         for queue in engine.queues.all() {
             starts_earlier |= match self.queues.get(&(queue.topic().to_owned(), queue.id())) {

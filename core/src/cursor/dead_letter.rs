@@ -10,8 +10,9 @@ use spanlog_engine::log::confirm_damage;
 use spanlog_engine::read::{ReadLimits, location_of};
 use spanlog_engine::record::{offset_id, property};
 
+use crate::cursor::jobs::CORRUPT;
 use crate::cursor::lease::Lease;
-use crate::cursor::letters::{ATTEMPTS, CORRUPT, REASON, SOURCE, is_fault_of_job, source_mark};
+use crate::cursor::letters::{ATTEMPTS, REASON, SOURCE, is_fault_of_job, source_mark};
 use crate::cursor::member::{Member, clean_reason};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Stage;

@@ -5,7 +5,8 @@ use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::choices;
 use spanlog_engine::record::MessageView;
 
-use crate::cursor::letters::CORRUPT;
+/// Marks the dead letter of a message with a wrong checksum, because the letter has a valid one.
+pub(crate) const CORRUPT: &str = "DLQ_CORRUPT";
 
 /// Number of bytes of a body that a listing shows.
 const TEXT_BYTES: usize = 1024;

@@ -16,6 +16,7 @@ use spanlog_engine::index::consume_queue::TagFilter;
 use spanlog_engine::read::{Batch, MOVED_TOPIC, ReadLimits, end_batch, read_where};
 use spanlog_engine::record::{Message, MessageView, property, reconsume_times_of};
 
+use crate::cursor::jobs::CORRUPT;
 use crate::cursor::moved::{Place, read_unlocked};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::state::CursorState;
@@ -28,9 +29,6 @@ pub const ATTEMPTS: &str = "DLQ_ATTEMPTS";
 
 /// Why its last attempt failed.
 pub const REASON: &str = "DLQ_REASON";
-
-/// Marks the copy of a message with a wrong checksum, because the copy has a valid one.
-pub const CORRUPT: &str = "DLQ_CORRUPT";
 
 /// The only cursor that delivers a job that was sent back, as `TOPIC/NAME`.
 const RECIPIENT: &str = "REDRIVEN_TO";

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use spanlog::config::Role;
-use spanlog::embedding::Task;
+use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Access, Clock, Disk, MemDisk};
 use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store};
@@ -236,6 +236,7 @@ impl Trial<'_> {
         self.store.wait_indexed()?;
         flip_magic()?;
         self.store.run(Task::Probe)?;
+        while self.store.run(Task::Scrub)? == Next::Again {}
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
-use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog::{ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::small_store::{NOW_MS, ROOT, append, bare_options, check, files, open_at};
 
 use crate::active_disk::check_sound;
@@ -35,8 +35,13 @@ fn write(disk: &Arc<MemDisk>, numbers: std::ops::Range<u32>) -> Store {
 fn of_broker() -> Arc<MemDisk> {
     let disk = Arc::new(MemDisk::new());
     write(&disk, 0..COUNT).close().unwrap();
-    disk.lose(&root(".spanlog"));
+    remove_private_files(&disk);
     disk
+}
+
+fn remove_private_files(disk: &MemDisk) {
+    disk.lose(&root(".spanlog"));
+    disk.set_label(&root("commitlog"), None).unwrap();
 }
 
 fn open(disk: &Arc<MemDisk>, options: Options) -> Store {
@@ -78,7 +83,7 @@ fn after_a_crash_the_log_is_read_from_the_checkpoint_of_the_broker() {
     let store = write(&disk, 600..COUNT);
     store.flush().unwrap();
     let disk = Arc::new(disk.crash(&mut || false));
-    disk.lose(&root(".spanlog"));
+    remove_private_files(&disk);
     let store = open(&disk, bare_options());
     let from = store.recovery().scanned_from;
     // Three seconds have about two segments.
@@ -108,14 +113,13 @@ fn a_store_that_a_broker_has_continued_is_not_read_from_the_old_checkpoint() {
 #[test]
 fn queues_that_disagree_with_the_log_are_rebuilt() {
     let last_file = |disk: &MemDisk, queue| files(disk, &root(queue)).pop().unwrap().0;
-    let faults: [&dyn Fn(&MemDisk); 6] = [
+    let faults: [&dyn Fn(&MemDisk); 5] = [
         &|disk| disk.lose(&root("consumequeue")),
         &|disk| disk.lose(&root("consumequeue/orders/1")),
         &|disk| (0..3).for_each(|_| disk.lose(&last_file(disk, "consumequeue/orders/1"))),
         &|disk| disk.lose(&root("checkpoint")),
-        // The position of its only entry, within the log and after it.
+        // The position of its only entry.
         &|disk| disk.flip(&last_file(disk, "consumequeue/idle"), 7, 1).unwrap(),
-        &|disk| disk.flip(&last_file(disk, "consumequeue/idle"), 2, 1).unwrap(),
     ];
     let original = of_broker();
     for (number, fault) in faults.iter().enumerate() {
@@ -125,4 +129,8 @@ fn queues_that_disagree_with_the_log_are_rebuilt() {
         assert!(store.recovery().rebuilt_queues, "fault {number}");
         check_all(&store);
     }
+    // An entry after the end of the log looks like lost segments.
+    original.flip(&last_file(&original, "consumequeue/idle"), 2, 1).unwrap();
+    let error = open_at(&original, bare_options().read_only(true), LATER_MS).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Corrupt);
 }

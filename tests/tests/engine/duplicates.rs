@@ -182,7 +182,7 @@ fn a_shorter_file_with_other_bytes_is_not_given_up() {
 
 #[test]
 fn a_longer_file_is_not_given_up_for_its_damage() {
-    for (damaged, first_intact) in [(100..101, 1), (300..1500, 7)] {
+    for (damaged, first_intact) in [(100..101, 1), (300..1500, 8)] {
         let (disk, older) = with_older_file();
         disk.write(&Path::new("/d1").join(FIRST), &older);
         damaged.for_each(|at| disk.flip(&Path::new("/d0").join(FIRST), at, 1).unwrap());

@@ -8,7 +8,7 @@ use spanlog::internal::Limits;
 use spanlog::internal::OffsetTable;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
-use spanlog::{Message, QueueOffset, Store};
+use spanlog::{ErrorKind, Message, QueueOffset, Store};
 use spanlog_tests::fault_disk::Conditions;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
@@ -102,6 +102,11 @@ fn offsets_survive_the_repair_of_an_older_log() {
             println!("{kept} of {total} messages, without {lost:?}");
             let disk = without(&with_older_log(kept, total), lost);
             repair(&disk);
+            if lost.is_empty() {
+                let losses = open(&disk, bare_options().read_only(true)).unwrap().losses().unwrap();
+                let messages: u64 = losses.iter().map(|loss| loss.messages).sum();
+                assert_eq!(messages, u64::from(total - kept), "{losses:?}");
+            }
             assert_store_continues(&disk, total);
         }
     }
@@ -140,7 +145,11 @@ fn offsets_survive_a_rebuild_while_a_directory_is_offline() {
     let disk = without(&disk, &[TABLE, middle.parent().unwrap().to_str().unwrap()]);
     let offline = || open(&disk, bare_options().allow_offline(true)).unwrap();
     offline().close().unwrap();
-    assert_continues(&offline(), 30);
+    // Without the table, nothing shows that the files of the queues are complete.
+    let store = offline();
+    assert_eq!(try_append(&store, 30).unwrap_err().kind(), ErrorKind::Offline);
+    store.remove_directory(middle.parent().unwrap()).unwrap();
+    assert_continues(&store, 30);
 }
 
 /// Returns a store whose 30 messages of [`TOPIC`] have all been deleted with their segments.

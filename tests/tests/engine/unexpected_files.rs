@@ -185,12 +185,11 @@ fn duplicate_segments_are_resolved_by_their_content() {
         check(&reopen(&Arc::new(disk.kill())).unwrap(), 0..MESSAGES);
         let other = Arc::new(MemDisk::new());
         append(&open(&other, options()).unwrap(), 1..MESSAGES);
-        disk.write(&duplicate, &other.read(&segment(&other, number)).unwrap().unwrap());
-        let error = open_error(&disk);
-        assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
-        // The message contains both paths, because the error has only one.
-        let text = error.to_string();
-        assert!([&path, &duplicate].iter().all(|p| text.contains(&*p.to_string_lossy())), "{text}");
+        let foreign = other.read(&segment(&other, number)).unwrap();
+        disk.write(&duplicate, foreign.as_ref().unwrap());
+        check(&reopen(&disk).unwrap(), 0..MESSAGES);
+        let aside = duplicate.parent().unwrap().with_extension("aside");
+        assert_eq!(disk.read(&aside.join(path.file_name().unwrap())).unwrap(), foreign);
     }
 }
 

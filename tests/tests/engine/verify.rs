@@ -465,7 +465,7 @@ fn a_shortage_is_not_reported_as_damage() {
     }
 }
 
-/// Only the operator knows which of them is right.
+/// Without the key index, only the operator knows which of them is right.
 #[test]
 fn two_different_files_of_one_segment_are_named_and_not_repairable() {
     let disk = Arc::new(closed());
@@ -473,10 +473,12 @@ fn two_different_files_of_one_segment_are_named_and_not_repairable() {
     let copy = Path::new("/d1/00000000000000000000");
     // Its messages have other unique ids.
     disk.write(copy, &closed().read(original).unwrap().unwrap());
+    assert!(verify(&disk).unwrap().is_sound());
+    disk.lose(Path::new("/store/index"));
     let verification = verify(&disk).unwrap();
     let findings = verification.findings();
-    let finding = findings.iter().find(|finding| finding.is_damage).unwrap();
-    assert!(!finding.is_repairable, "{finding}");
+    let finding = findings.iter().find(|finding| finding.is_damage && !finding.is_repairable);
+    let finding = finding.unwrap();
     for path in [original, copy] {
         assert!(finding.to_string().contains(path.to_str().unwrap()), "{finding}");
     }

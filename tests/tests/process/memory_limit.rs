@@ -11,7 +11,10 @@ use spanlog_tests::shortage::{Shortage, check_all, limit};
 const HEAP_BYTES: usize = 128 << 20;
 
 /// Takes all address space, except for what the allocator already has.
-struct AddressSpace;
+#[derive(Default)]
+struct AddressSpace {
+    rounds: u32,
+}
 
 impl Shortage for AddressSpace {
     fn begin(&mut self) {
@@ -20,7 +23,10 @@ impl Shortage for AddressSpace {
         assert!(free > HEAP_BYTES / 2, "the heap has only {free} free bytes");
         let statm = fs::read_to_string("/proc/self/statm").unwrap();
         let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();
-        limit(libc::RLIMIT_AS, Some(pages * 4096));
+        // At the current size, a mapping can still take the place of an evicted one.
+        self.rounds += 1;
+        let bytes = if self.rounds.is_multiple_of(4) { 0 } else { pages * 4096 };
+        limit(libc::RLIMIT_AS, Some(bytes));
     }
 
     fn end(&mut self) {
@@ -67,6 +73,6 @@ fn disable_signal_stacks() {
 rusty_fork_test! {
     #[test]
     fn an_address_space_shortage_loses_no_message() {
-        check_all(&mut AddressSpace);
+        check_all(&mut AddressSpace::default());
     }
 }

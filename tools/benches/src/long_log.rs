@@ -70,9 +70,13 @@ fn options() -> Options {
     Options::new().background(false)
 }
 
+fn directory_name(number: usize) -> String {
+    format!("disk-{number}")
+}
+
 fn with_files(mut options: Options, home: &Path) -> Options {
     for number in 0..DIRECTORIES {
-        options = options.directory(home.join(format!("disk-{number}")));
+        options = options.directory(home.join(directory_name(number)));
     }
     // A message has three entries: its id, its key and its tags.
     let options = options.index_entries(Some(361)).index_slots(Some(90));
@@ -167,7 +171,18 @@ fn read_only(column: &Column, store: &Store) -> Outcome<()> {
 /// Leaves only the files that a RocketMQ broker writes.
 fn broker(column: &Column, home: &Path, root: &Path) -> Outcome<()> {
     fs::remove_dir_all(root.join(".spanlog"))?;
-    let options = with_files(options().read_only(true), home);
+    // New directories have no labels.
+    let plain = home.join("plain");
+    for name in (0..DIRECTORIES).map(directory_name) {
+        fs::create_dir_all(plain.join(&name))?;
+        for file in fs::read_dir(home.join(&name))? {
+            let file = file?;
+            if file.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit) {
+                fs::rename(file.path(), plain.join(&name).join(file.file_name()))?;
+            }
+        }
+    }
+    let options = with_files(options().read_only(true), &plain);
     let open = || Store::open(root, options.clone());
     Ok(column.measure("open a broker's store read-only", 1, open)?.close()?)
 }

@@ -13,6 +13,7 @@ mod directories;
 mod drive;
 mod drives;
 mod duplicates;
+mod following;
 mod freeze;
 mod given;
 mod health;
@@ -84,6 +85,7 @@ pub(crate) use cut::{
 };
 pub(crate) use directories::queue_file_len_for;
 pub(crate) use drive::{CALL_LIMIT, Pending, call_limit};
+pub(crate) use following::find_next_segment;
 pub(crate) use inventory::holds_records;
 pub(crate) use leaving::Leaving;
 pub(crate) use manifest::{
@@ -100,4 +102,3 @@ pub(crate) use saved::SavedFiles;
 pub(crate) use segment_reserve::SegmentReserve;
 pub(crate) use space::Meter;
 pub(crate) use stale::ValidEnds;
-pub(crate) use watching::find_next_segment;

@@ -186,7 +186,13 @@ fn read_described(engine: &Engine) -> Result<Vec<MissingRange>> {
     let unindexed = joined(unindexed.map(|range| range.positions.clone()).collect());
     // A gap without runs may have been saved during a backfill.
     ranges.retain(|range| !range.runs.is_empty());
-    add_filled(&mut ranges, describe(engine, &unindexed)?);
+    if engine.log.status.is(LogState::EndMissing) {
+        // The queues have kept their entries of these records, which would pass for restored ones.
+        let undescribed = |positions| MissingRange { positions, bytes: 0, runs: Vec::new() };
+        add_filled(&mut ranges, unindexed.into_iter().map(undescribed).collect());
+    } else {
+        add_filled(&mut ranges, describe(engine, &unindexed)?);
+    }
     Ok(ranges)
 }
 

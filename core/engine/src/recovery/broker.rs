@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::survey::Survey;
+use super::survey::{Survey, batch_topics};
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::disk::ok_unless_exhausted;
 use crate::error::Result;
@@ -65,7 +65,7 @@ fn is_plain_log_of_broker(survey: &Survey) -> Result<bool> {
         && registry.bridged.is_empty()
         && registry.torn.is_empty()
         && snapshot.gaps().is_empty()
-        && !survey.queues.has_batch_topics();
+        && batch_topics(survey.disk.as_ref(), &survey.root)?.is_empty();
     if !is_plain {
         return Ok(false);
     }

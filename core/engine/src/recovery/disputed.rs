@@ -13,30 +13,32 @@ use crate::index::key_index::{KeyIndex, KeyIndexStorage};
 use crate::index::membership::{Indexes, Membership};
 use crate::log::Scan;
 
-/// Corrects the inventory and the segments of a survey. `registered` are the ids of the directories
-/// that the store had before: a new one may be that of another store, whose files must stay.
-pub(super) fn settle_disputed_files(survey: &mut Survey, registered: &[u64]) -> Result<()> {
-    if survey.inventory.cut.is_empty() && survey.inventory.duplicates().is_empty() {
-        return Ok(());
-    }
-    let keys = durable_keys(survey)?;
-    if claim_hidden_files(survey, &keys)? {
-        survey.inventory = survey.directories.inventory(survey.watermarks.as_ref())?;
-    }
-    for [one, other] in survey.inventory.rivals() {
-        if !registered.contains(&one.directory) || !registered.contains(&other.directory) {
-            continue;
+impl Survey {
+    /// Corrects the inventory and the segments. `registered` are the ids of the directories that
+    /// the store had before: a new one may be that of another store, whose files must stay.
+    pub(super) fn settle_disputed_files(&mut self, registered: &[u64]) -> Result<()> {
+        if self.inventory.cut.is_empty() && self.inventory.duplicates().is_empty() {
+            return Ok(());
         }
-        let ones = count_indexed(survey, &keys, &one)?;
-        let others = count_indexed(survey, &keys, &other)?;
-        if ones != others {
-            let (winner, loser) = if ones > others { (one, other) } else { (other, one) };
-            let directories = survey.directories.registry().directories;
-            survey.inventory.prefer(survey.disk.as_ref(), &directories, winner, loser);
+        let keys = durable_keys(self)?;
+        if claim_hidden_files(self, &keys)? {
+            self.inventory = self.directories.inventory(self.watermarks.as_ref())?;
         }
+        for [one, other] in self.inventory.rivals() {
+            if !registered.contains(&one.directory) || !registered.contains(&other.directory) {
+                continue;
+            }
+            let ones = count_indexed(self, &keys, &one)?;
+            let others = count_indexed(self, &keys, &other)?;
+            if ones != others {
+                let (winner, loser) = if ones > others { (one, other) } else { (other, one) };
+                let directories = self.directories.registry().directories;
+                self.inventory.prefer(self.disk.as_ref(), &directories, winner, loser);
+            }
+        }
+        self.snapshot = self.directories.segments(&self.inventory);
+        Ok(())
     }
-    survey.snapshot = survey.directories.segments(&survey.inventory);
-    Ok(())
 }
 
 /// Opens the key index for reading, without the entries of records that a crash may have lost.

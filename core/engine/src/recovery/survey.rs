@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use super::disputed::settle_disputed_files;
 use crate::base::offsets::Position;
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
@@ -220,7 +219,7 @@ fn directory_ids(disk: &dyn Disk, root: &Path) -> Option<Vec<u64>> {
 }
 
 /// Returns the topics whose consume queues have RocketMQ's format for batches.
-fn batch_topics(disk: &dyn Disk, root: &Path) -> Result<BTreeSet<String>> {
+pub(super) fn batch_topics(disk: &dyn Disk, root: &Path) -> Result<BTreeSet<String>> {
     let dir = root.join(BATCH_QUEUES);
     if disk.stat(&dir)?.is_none() {
         return Ok(BTreeSet::new());
@@ -349,7 +348,7 @@ impl Survey {
             directories: Arc::new(directories),
             inventory,
         };
-        settle_disputed_files(&mut survey, &registered)?;
+        survey.settle_disputed_files(&registered)?;
         survey.partial = awaits_files(&survey) || options.allow_offline && survey.lacks_segments();
         Ok(survey)
     }

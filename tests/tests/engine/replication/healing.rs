@@ -333,7 +333,7 @@ fn a_member_that_has_truncated_acknowledged_records_cannot_lead() {
     }
     for _ in 0..2 {
         let stores = killed.each_ref().map(Machine::open);
-        let reports = stores.each_ref().map(report);
+        let reports = stores.each_ref().map(|store| report(store));
         let is_whole = |seen: &Replication| seen.flushed > positions[8];
         assert!(reports.iter().all(|seen| !seen.can_lead || is_whole(seen)), "{reports:?}");
         known_fault("corrupt-ends-elect-no-leader", reports.iter().any(is_whole));

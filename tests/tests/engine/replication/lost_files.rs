@@ -197,7 +197,7 @@ fn a_member_whose_segments_have_a_truncated_record_again_starts_again() {
 
         let restored = machines[0].open();
         follow(&restored, 2, &new);
-        wait_for(&restored, |report| !report.can_lead);
+        assert!(!wait_for(&restored, |report| report.is_poisoned).can_lead);
         drop(restored);
         let store = open_or_discard(&machines[0]);
         follow(&store, 2, &new);

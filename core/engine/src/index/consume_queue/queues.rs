@@ -196,11 +196,6 @@ impl Queues {
         self.batch_topics.contains(topic)
     }
 
-    /// Returns true if RocketMQ keeps batch queues for any topic.
-    pub(crate) fn has_batch_topics(&self) -> bool {
-        !self.batch_topics.is_empty()
-    }
-
     /// Locks the store times of the applied records.
     pub(crate) fn times(&self) -> MutexGuard<'_, Times> {
         self.times.lock()

@@ -2781,7 +2781,10 @@ export interface Loss {
    * Number of bytes of the missing segments. A segment that was restored in part does not count.
    */
   bytes: number;
-  /** Number of missing messages. */
+  /**
+   * Number of missing messages. It may be 0: after a crash, it lacks unflushed ones that were the
+   * last of their queues, and after a repair, a message may count for an earlier loss.
+   */
   messages: number;
   /**
    * Store time of a message just before the missing ones, in milliseconds since 1970, if there is

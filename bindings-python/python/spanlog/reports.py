@@ -549,7 +549,9 @@ class Loss:
         positions: The positions in the log, from the first missing byte to the last.
         bytes: Number of bytes of the missing segments. A segment that was restored in part does not
             count.
-        messages: Number of missing messages.
+        messages: Number of missing messages. It may be 0: after a crash, it lacks unflushed ones
+            that were the last of their queues, and after a repair, a message may count for an
+            earlier loss.
         from_time: Store time of a message just before the missing ones, in seconds since 1970, if
             there is one.
         to_time: Store time of the last missing message or of one just after it, in seconds since

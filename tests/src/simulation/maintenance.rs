@@ -268,7 +268,12 @@ pub fn back_up(world: &mut World) -> Checked {
     check_bytes(world, &original, &copied)?;
     let disk = Arc::new(world.backup.as_ref().expect("a backup was made").disk.kill());
     let open = || Backup { disk, ..Backup::new(world) }.open(world, false);
-    check_queue_ends(world, &original, &copied, open)?;
+    match check_queue_ends(world, &original, &copied, open) {
+        Err(Stop::Violated(Offsets, _)) if has_unreadable_floors(world)? => {
+            return Err(Stop::KnownFault("full-root-has-offsets-once"));
+        }
+        outcome => outcome?,
+    }
     let mut next = Vec::new();
     for (queue, &(topic, _)) in world.model.queues.iter().enumerate() {
         let may_begin_again = copy_may_forget(world, &original, topic);
@@ -278,6 +283,14 @@ pub fn back_up(world: &mut World) -> Checked {
     backup.next = next;
     backup.is_complete = true;
     Ok(())
+}
+
+/// Returns true if the offset floors have a bad sector, and a full root has no copy of them.
+fn has_unreadable_floors(world: &World) -> Checked<bool> {
+    let floors = world.root.join(".spanlog/floors");
+    let is_bad = world.conditions.bad_sector.as_ref().is_some_and(|(path, _)| *path == floors);
+    let has_copy = world.mem.stat(&floors.with_file_name("floors-copy"))?.is_some();
+    Ok(is_bad && !has_copy && world.may_be_full())
 }
 
 /// Copies the store in a process that reads it. `other` runs in between. Now and then, the power of

@@ -15,6 +15,7 @@ use spanlog::{
     QueueOptions, ReadLimits, Store,
 };
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
     NOW_MS, ROOT, TOPIC, append, bare_options, check, files, open, open_at, options, try_append,
@@ -135,6 +136,23 @@ fn offsets_of_messages_expired_on_a_full_disk_are_not_reused() {
         let receipt = store.append(&Message::new("silent", 0, b"another")).unwrap();
         assert_eq!(receipt.queue_offset.get(), 1);
     }
+}
+
+/// Seed 255297716514.
+#[test]
+fn offsets_survive_a_full_root_and_the_loss_of_its_floors() {
+    let mem = Arc::new(MemDisk::new());
+    let store = open(&mem, options().retention(Duration::ZERO)).unwrap();
+    let silent = Message::new("silent", 0, b"");
+    store.append(&silent).unwrap();
+    append(&store, 0..60);
+    mem.set_capacity(Path::new("/"), 0);
+    store.clean_round(None, 3).unwrap();
+    let killed = Arc::new(mem.kill());
+    killed.set_capacity(Path::new("/"), 1 << 30);
+    killed.lose(Path::new("/store/.spanlog/floors"));
+    let receipt = open(&killed, options()).unwrap().append(&silent).unwrap();
+    known_fault("full-root-has-offsets-once", receipt.queue_offset.get() == 1);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use spanlog::{
     Cursor, CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
 };
 use spanlog_tests::fault_disk::{Conditions, Failure, Fault, Operation};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{self, ROOT, TOPIC, files, open};
@@ -464,6 +465,18 @@ fn a_verification_continues_after_a_bad_sector() {
     let unreadable = subject.records[first].start..subject.records[last].end;
     assert_eq!(ranges, [unreadable, subject.records[20].clone()]);
     assert_eq!(check.report().records, COUNT - touched.len() as u64 - 1);
+}
+
+#[test]
+fn a_repair_gives_up_the_records_of_a_bad_sector() {
+    let subject = Subject::new();
+    subject.store.close().unwrap();
+    subject.spoil_sector(1);
+    let Machine { disk, clock, .. } = &subject.machine;
+    let mut check = Verification::on(disk.clone(), clock.clone(), ROOT, &options()).unwrap();
+    check.run().unwrap();
+    let plan = RepairPlan::of(&check).unwrap();
+    known_fault("repair-needs-a-drain", plan.unrepairable().is_empty());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A store that a RocketMQ broker has written opens without reading its whole log.
+//! A reader opens the store of a RocketMQ broker without reading its whole log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -61,12 +61,17 @@ fn check_all(store: &Store) {
 #[test]
 fn only_the_last_segments_are_read() {
     let disk = of_broker();
-    for read_only in [true, false] {
-        let store = open(&disk, bare_options().read_only(read_only));
-        assert_eq!(segments_read(&store), 4);
-        check_all(&store);
-    }
+    let store = open(&disk, bare_options().read_only(true));
+    assert_eq!(segments_read(&store), 4);
+    check_all(&store);
+}
+
+#[test]
+fn a_writer_does_not_trust_the_end_of_an_idle_queue() {
+    let disk = of_broker();
+    disk.lose(&root("consumequeue/idle"));
     let store = open(&disk, bare_options());
+    check_all(&store);
     assert_eq!(store.append(&Message::new("idle", 0, b"")).unwrap().queue_offset.get(), 1);
     store.close().unwrap();
     check_sound(&disk);
@@ -84,7 +89,7 @@ fn after_a_crash_the_log_is_read_from_the_checkpoint_of_the_broker() {
     store.flush().unwrap();
     let disk = Arc::new(disk.crash(&mut || false));
     remove_private_files(&disk);
-    let store = open(&disk, bare_options());
+    let store = open(&disk, bare_options().read_only(true));
     let from = store.recovery().scanned_from;
     // Three seconds have about two segments.
     assert!((4096..5 * 4096).contains(&(durable - from)), "from {from}, durable {durable}");
@@ -102,11 +107,10 @@ fn a_store_that_a_broker_has_continued_is_not_read_from_the_old_checkpoint() {
     for (bytes, path) in private {
         disk.write(&path, &bytes.unwrap());
     }
-    for read_only in [true, false] {
-        let store = open(&disk, bare_options().read_only(read_only));
-        assert_eq!(segments_read(&store), 4);
-        check_all(&store);
-    }
+    let store = open(&disk, bare_options().read_only(true));
+    assert_eq!(segments_read(&store), 4);
+    check_all(&store);
+    check_all(&open(&disk, bare_options()));
     check_sound(&disk);
 }
 

@@ -238,6 +238,23 @@ fn an_opening_does_not_guess_between_two_files() {
     check(&open(&disk, options).unwrap(), 0..4);
 }
 
+#[test]
+fn damage_does_not_let_the_old_file_win() {
+    for key_index in [true, false] {
+        let options = options().key_index(key_index);
+        let (disk, older) = with_diverged_file(&options, 4);
+        disk.write(&Path::new("/d1").join(FIRST), &older);
+        (200..500).for_each(|at| disk.flip(&Path::new("/d0").join(FIRST), at, 1).unwrap());
+        let opened = open(&disk, options);
+        if key_index {
+            let numbers = survivors(&opened.unwrap()).numbers;
+            assert_eq!(numbers.last(), Some(&3), "{numbers:?}");
+        } else {
+            assert_eq!(opened.unwrap_err().kind(), ErrorKind::Corrupt);
+        }
+    }
+}
+
 /// It may belong to another store.
 #[test]
 fn no_file_of_a_new_directory_is_set_aside_for_its_records() {

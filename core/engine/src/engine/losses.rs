@@ -186,8 +186,9 @@ fn read_described(engine: &Engine) -> Result<Vec<MissingRange>> {
     let unindexed = joined(unindexed.map(|range| range.positions.clone()).collect());
     // A gap without runs may have been saved during a backfill.
     ranges.retain(|range| !range.runs.is_empty());
-    if engine.log.status.is(LogState::EndMissing) {
+    if engine.log.status.is(LogState::EndMissing) || engine.checkpoints.built_with_gaps() {
         // The queues have kept their entries of these records, which would pass for restored ones.
+        // Or they cannot tell these messages from the offline ones.
         let undescribed = |positions| MissingRange { positions, bytes: 0, runs: Vec::new() };
         add_filled(&mut ranges, unindexed.into_iter().map(undescribed).collect());
     } else {

@@ -1,5 +1,5 @@
 //! Derives an offset table from the files of a RocketMQ broker, which writes none. Like the broker
-//! itself, an opening then reads only the last segments (decision 129).
+//! itself, a read-only opening then reads only the last segments (decision 129).
 //!
 //! The consume queues are compared with those segments first. If anything is unusual, they are
 //! rebuilt from the whole log.
@@ -42,7 +42,8 @@ struct Divided {
 
 /// Replaces the offset table of a survey, in memory, if a broker has added many segments since.
 pub(super) fn adopt_queues(survey: &mut Survey) -> Result<()> {
-    if !is_plain_log_of_broker(survey)? {
+    // A queue without recent records may have lost its end, whose offsets a writer would reuse.
+    if !survey.options.read_only || !is_plain_log_of_broker(survey)? {
         return Ok(());
     }
     if let Some(table) = ok_unless_exhausted(derive_table(survey))?.flatten() {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::survey::Survey;
+use crate::base::offsets::Position;
 use crate::disk::Access;
 use crate::engine::cuts::KnownLog;
 use crate::error::Result;
@@ -11,7 +12,7 @@ use crate::files::segment::{SegmentList, SegmentLocation};
 use crate::index::checkpoint::decode_catalogue;
 use crate::index::key_index::{KeyIndex, KeyIndexStorage};
 use crate::index::membership::{Indexes, Membership};
-use crate::log::Scan;
+use crate::log::{Scan, written_after};
 
 impl Survey {
     /// Corrects the inventory and the segments. `registered` are the ids of the directories that
@@ -28,13 +29,17 @@ impl Survey {
             if !registered.contains(&one.directory) || !registered.contains(&other.directory) {
                 continue;
             }
-            let ones = count_indexed(self, &keys, &one)?;
-            let others = count_indexed(self, &keys, &other)?;
-            if ones != others {
-                let (winner, loser) = if ones > others { (one, other) } else { (other, one) };
-                let directories = self.directories.registry().directories;
-                self.inventory.prefer(self.disk.as_ref(), &directories, winner, loser);
-            }
+            let ones = Evidence::of(self, &keys, &one)?;
+            let others = Evidence::of(self, &keys, &other)?;
+            let (winner, loser) = if ones.outweighs(&others) {
+                (one, other)
+            } else if others.outweighs(&ones) {
+                (other, one)
+            } else {
+                continue;
+            };
+            let directories = self.directories.registry().directories;
+            self.inventory.prefer(self.disk.as_ref(), &directories, winner, loser);
         }
         self.snapshot = self.directories.segments(&self.inventory);
         Ok(())
@@ -76,19 +81,44 @@ fn claim_hidden_files(survey: &Survey, keys: &KeyIndex) -> Result<bool> {
     Ok(has_any)
 }
 
-/// Returns the number of records of a file that the indexes have.
-fn count_indexed(survey: &Survey, keys: &KeyIndex, found: &SegmentLocation) -> Result<u64> {
-    let mut indexes = Indexes::new(&survey.queues, keys);
-    let segment = survey.directories.segment(found.clone());
-    let mut scan = Scan::new(SegmentList::new(vec![segment]), found.base);
-    let mut count = 0;
-    loop {
-        scan.run(&mut |view| {
-            let membership = indexes.membership(&view)?;
-            count += u64::from(matches!(membership, Membership::Likely | Membership::Proven));
-            Ok(())
-        })?;
-        let Some(next) = scan.next_record()? else { return Ok(count) };
-        scan.continue_at(next);
+/// What the indexes show about one of two files.
+struct Evidence {
+    /// True if they have another record in the place of one of its valid ones.
+    is_refuted: bool,
+    /// The position of its last record that they have.
+    last_indexed: Option<Position>,
+    /// The file has only zeros from here on.
+    written_end: Position,
+}
+
+impl Evidence {
+    fn of(survey: &Survey, keys: &KeyIndex, found: &SegmentLocation) -> Result<Self> {
+        let mut indexes = Indexes::new(&survey.queues, keys);
+        let segment = survey.directories.segment(found.clone());
+        let written_end = written_after(&segment, found.base)?.map_or(found.base, |all| all.end);
+        let mut evidence = Self { is_refuted: false, last_indexed: None, written_end };
+        let mut scan = Scan::new(SegmentList::new(vec![segment]), found.base);
+        loop {
+            scan.run(&mut |view| {
+                match indexes.membership(&view)? {
+                    Membership::Refuted => evidence.is_refuted = true,
+                    Membership::Unknown => {}
+                    Membership::Likely | Membership::Proven => {
+                        evidence.last_indexed = Some(view.position());
+                    }
+                }
+                Ok(())
+            })?;
+            let Some(next) = scan.next_record()? else { return Ok(evidence) };
+            scan.continue_at(next);
+        }
+    }
+
+    /// Returns true if this file is the segment. Damage must not count against the other one, so
+    /// that has to have a wrong record, or has to end before an indexed one.
+    fn outweighs(&self, other: &Self) -> bool {
+        let Some(last) = self.last_indexed else { return false };
+        let is_other_wrong = other.is_refuted && other.last_indexed <= Some(last);
+        !self.is_refuted && (is_other_wrong || other.written_end <= last)
     }
 }

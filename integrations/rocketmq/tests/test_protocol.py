@@ -5,7 +5,7 @@ import time
 
 import pytest
 from protocol import Stub, bodies, message, parts, pb, queue, seconds
-from server import spanlog
+from server import HANG_TIMEOUT, spanlog
 
 GROUP = {"group": {"name": "g"}, "message_queue": queue()}
 
@@ -163,17 +163,34 @@ def test_expired_handle_cannot_change_the_lease_of_the_next_consumer(stub):
     assert bodies(stub.receive()) == [b"job"]
 
 
-def test_corrupt_message_is_not_overtaken_and_its_dead_letter_is_marked(server):
-    stub = Stub(server.start("--topic", "t,queues=1", "--consumer-group", "g,fifo,max-attempts=2"))
-    for body in (b"first", b"pay 100", b"third"):
+def start_with_a_corrupt_message(server, group, sent):
+    stub = Stub(server.start("--topic", "t,queues=1", "--consumer-group", group))
+    for body in sent:
         stub.send(body)
     with open(server.root / "commitlog" / ("0" * 20), "r+b") as segment:
         segment.seek(segment.read(4096).index(b"pay 100"))
         segment.write(b"pay 900")
-    [first] = stub.receive(invisible=0.1)
+    return stub
+
+
+def test_fifo_group_waits_for_a_corrupt_message(server):
+    sent = [b"first", b"pay 100", b"third"]
+    stub = start_with_a_corrupt_message(server, "g,fifo,max-attempts=2", sent)
+    [first] = stub.receive()
     assert stub.ack(handle(first)) == pb.OK
-    assert bodies(stub.receive(invisible=0.1)) == [b"third"]
-    [dead] = stub.receive(topic="%DLQ%g", group="operator")
+    for _ in range(3):
+        code, messages = stub.try_receive()
+        assert code not in (pb.OK, pb.MESSAGE_NOT_FOUND)
+        assert messages == []
+
+
+def test_dead_letter_of_a_corrupt_message_is_marked(server):
+    stub = start_with_a_corrupt_message(server, "g,max-attempts=2", [b"pay 100"])
+    deadline = time.monotonic() + HANG_TIMEOUT
+    while not (letters := stub.try_receive(topic="%DLQ%g", group="operator")[1]):
+        assert stub.try_receive(invisible=0.1) == (pb.MESSAGE_NOT_FOUND, [])
+        assert time.monotonic() < deadline
+    [dead] = letters
     assert dead.user_properties["DLQ_CORRUPT"] == "true"
 
 

@@ -59,7 +59,7 @@ use crate::record::{Encoding, UniqueIds};
 ///    of them is the one that `Changes` takes.
 /// 3. The `Checkpointer`'s `Checkpoints::floors`.
 /// 4. Indexing: the turn of `indexed`, `Indexer::state`, `KeyIndex::active`, then `KeyIndex::files`
-///    or `IndexFile::storing`.
+///    or `IndexFile::slots`.
 /// 5. Flushing: the turn of `flushed`, the `Flusher`'s `Log::flushing`, the `Appender`'s
 ///    `Log::tail`, `Log::started`, `Acks::state`. Never flush while you hold `tail`.
 /// 6. Saved progress: `Ceilings::state`, `Lineage::saved`, or `WatermarksFile::file` and

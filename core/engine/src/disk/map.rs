@@ -54,15 +54,16 @@ use crate::error::{Error, Result};
 /// Number of bytes at the start of a batch that are stored last.
 pub const HEAD_BYTES: usize = 8;
 
-/// Makes room for `len` more bytes. Unlike [`Vec::reserve`], it does not end the process.
+/// Makes room for `len` more items. Unlike [`Vec::reserve`], it does not end the process.
 ///
 /// # Errors
 /// That of a process without memory.
 #[inline]
-pub fn reserve_memory(bytes: &mut Vec<u8>, len: usize) -> Result<()> {
-    bytes.try_reserve(len).map_err(|_| {
+pub fn reserve_memory<T>(items: &mut Vec<T>, len: usize) -> Result<()> {
+    items.try_reserve(len).map_err(|_| {
         let cause = io::Error::from_raw_os_error(libc::ENOMEM);
-        Error::io("allocate memory", Path::new("memory"), cause).with_limit(len as u64)
+        Error::io("allocate memory", Path::new("memory"), cause)
+            .with_limit((len * size_of::<T>()) as u64)
     })
 }
 
@@ -393,10 +394,16 @@ impl Map {
             return false;
         }
         if self.path.is_some() {
-            let Range { start, end } = with_read_ahead(self, missing);
-            request_pages(&self.memory, start as usize..end as usize);
+            self.request_exactly(with_read_ahead(self, missing));
         }
         true
+    }
+
+    /// Like [`Map::request`], but never loads more than `range`, which must be within the map.
+    pub(crate) fn request_exactly(&self, range: Range<u64>) {
+        if self.path.is_some() {
+            request_pages(&self.memory, range.start as usize..range.end as usize);
+        }
     }
 
     /// Like [`Map::populate`] for reading, but loads little more than `range`, and usually makes no
@@ -519,7 +526,7 @@ impl PageCache for Map {
     }
 
     fn load_exactly(&self, range: Range<u64>) -> bool {
-        request_pages(&self.memory, range.start as usize..range.end as usize);
+        self.request_exactly(range.clone());
         self.load_around(range)
     }
 }
@@ -750,6 +757,12 @@ const LINE_BYTES: usize = 64;
 
 /// Maximum number of bytes to prefetch at once: a small part of the L1 cache.
 const MAX_PREFETCH_BYTES: u32 = 2048;
+
+/// Prefetches the cache line of `value`.
+#[inline]
+pub(crate) fn prefetch<T>(value: &T) {
+    prefetch_line(ptr::from_ref(value).cast());
+}
 
 /// Prefetches the cache line at `address`.
 #[inline]

@@ -46,7 +46,7 @@ pub use read_only::ReadOnlyDisk;
 pub use throttle::{Pace, Throttle};
 
 pub(crate) use access::{check_access, is_inaccessible, is_not_found, list_if_exists};
-pub(crate) use map::Hint;
+pub(crate) use map::{Hint, prefetch};
 pub(crate) use monitor::{Flush, RECENT_FLUSHES};
 pub(crate) use monitored::MonitoredDisk;
 pub(crate) use os::{UNNAMED_PREFIX, lacks_space, ok_unless_exhausted, timed};

@@ -9,12 +9,9 @@ use crate::disk::{Access, File, Map, PAGE_BYTES};
 use crate::error::Result;
 use crate::index::key_index::file::{
     BEGIN, BEGIN_MS, END, END_MS, ENTRY_BYTES, HASH, INDEX_HEADER_BYTES, IndexFile, SLOT_BYTES,
-    Summary, USED,
+    Summary, USED, Words,
 };
-
-/// Bytes of slots that are prepared at once. This is a huge page, since new entries and lookups
-/// access slots all over the file.
-const SLOT_CHUNK_BYTES: u64 = 2 << 20;
+use crate::index::key_index::slot_cache::SlotCache;
 
 /// Bytes of entries that are prepared at once.
 pub(super) const ENTRY_CHUNK_BYTES: u64 = 256 * 1024;
@@ -27,13 +24,13 @@ pub(super) struct Active {
     /// Set if a store to the mapping could need a new block, and while `is_sparing`. The file is
     /// written by system calls then.
     unmapped: Option<Arc<dyn File>>,
-    /// Entries are written by system calls, which change single blocks instead of huge pages.
+    /// Entries are written by system calls, which change single blocks instead of all slots.
     pub(super) is_sparing: bool,
+    /// That of `file`. It is loaded for the first entry that is not added sparingly.
+    slots: Option<Arc<SlotCache>>,
     begin_ms: i64,
     /// Number of slots that point to an entry.
     used_slots: u32,
-    /// One bit for each chunk of slots that can be written.
-    prepared_slots: Vec<u64>,
     /// Entries can be written up to this byte.
     prepared_end: u64,
     /// The last record, and how many of its entries were written, including those in earlier files.
@@ -46,18 +43,15 @@ impl Active {
     /// Continues a file after its last complete entry.
     pub(super) fn resume(file: &Arc<IndexFile>, is_sparing: bool) -> Result<Self> {
         let map = file.segment.map_for_writing()?;
-        // New entries modify slots all over the file.
-        map.prefer_huge_pages();
         let count = file.count.load(Ordering::Relaxed);
-        let slot_bytes = file.shape.slot_at(file.shape.slots);
         let mut active = Self {
             file: Arc::clone(file),
             map,
             unmapped: None,
             is_sparing,
+            slots: None,
             begin_ms: 0,
             used_slots: 0,
-            prepared_slots: vec![0; slot_bytes.div_ceil(64 * SLOT_CHUNK_BYTES) as usize],
             prepared_end: 0,
             partial: (Position::ZERO, 0),
             unsaved_ms: None,
@@ -125,7 +119,7 @@ impl Active {
 
     #[cold]
     fn write<const N: usize>(&self, file: &dyn File, at: u64, words: [u32; N]) -> Result<()> {
-        let _storing = self.file.storing.lock();
+        let _slots = self.file.slots.lock();
         file.write_at(at, words.map(u32::to_be_bytes).as_flattened())
     }
 
@@ -148,6 +142,9 @@ impl Active {
         position: Position,
         store_ms: i64,
     ) -> Result<()> {
+        if !self.is_sparing && self.slots.is_none() {
+            self.load_slots()?;
+        }
         self.file.add_time(store_ms);
         let mut number = self.file.count.load(Ordering::Relaxed);
         if number == 1 {
@@ -177,6 +174,36 @@ impl Active {
         if first == 1 { self.save_header() } else { Ok(()) }
     }
 
+    #[cold]
+    fn load_slots(&mut self) -> Result<()> {
+        let file = self.file.segment.file()?;
+        self.file.segment.close_file();
+        let bytes = self.file.shape.slot_at(0)..self.file.shape.entry_at(0);
+        let is_empty = self.file.count.load(Ordering::Relaxed) <= 1;
+        self.slots = Some(Arc::new(SlotCache::load(file, bytes, is_empty)?));
+        self.file.slots.lock().clone_from(&self.slots);
+        Ok(())
+    }
+
+    /// Prefetches the slots of these hashes.
+    #[inline]
+    pub(super) fn prefetch(&self, hashes: &[u32]) {
+        let Some(slots) = &self.slots else { return };
+        for &hash in hashes {
+            slots.prefetch(self.file.shape.slot_of(hash));
+        }
+    }
+
+    /// Writes all that a full file still lacks. The call may be repeated.
+    pub(super) fn finish(&mut self) -> Result<()> {
+        assert!(!self.has_room(), "no more slots change");
+        self.save_header()?;
+        self.file.write_slots()?;
+        *self.file.slots.lock() = None;
+        self.slots = None;
+        Ok(())
+    }
+
     /// Writes the header if entries were added. It only has to be current in a closed store:
     /// lookups do not use it, and it is rebuilt after a crash.
     pub(super) fn save_header(&mut self) -> Result<()> {
@@ -200,19 +227,24 @@ impl Active {
     ) -> Result<()> {
         let shape = self.file.shape;
         debug_assert!(number < shape.entries, "the file has room for the entry");
-        let slot_at = shape.slot_at(shape.slot_of(hash));
+        let slot = shape.slot_of(hash);
         let entry_at = shape.entry_at(number);
-        if !self.is_slot_prepared(slot_at) || entry_at + ENTRY_BYTES > self.prepared_end {
-            self.prepare(slot_at, entry_at)?;
+        if entry_at + ENTRY_BYTES > self.prepared_end && self.unmapped.is_none() {
+            self.prepare_entries()?;
         }
-        let previous = self.map.load_word(slot_at)?;
+        let [previous] = match &self.slots {
+            Some(slots) => [slots.get(slot)],
+            None => Words::Mapped(&self.map).load(shape.slot_at(slot))?,
+        };
         let high = (position.get() >> 32) as u32;
         let low = position.get() as u32;
         self.store(entry_at, [hash, high, low, seconds, previous])?;
         self.file.end.store(position.get(), Ordering::Release);
         self.file.count.store(number + 1, Ordering::Release);
-        // An entry counts only if its slot points to it.
-        if let Err(error) = self.store(slot_at, [number]) {
+        if let Some(slots) = &self.slots {
+            slots.set(slot, number);
+        } else if let Err(error) = self.store(shape.slot_at(slot), [number]) {
+            // An entry counts only if its slot points to it.
             self.file.count.store(number, Ordering::Release);
             return Err(error);
         }
@@ -220,30 +252,12 @@ impl Active {
         Ok(())
     }
 
-    #[inline]
-    fn is_slot_prepared(&self, slot_at: u64) -> bool {
-        let chunk = slot_at / SLOT_CHUNK_BYTES;
-        self.prepared_slots[(chunk / 64) as usize] >> (chunk % 64) & 1 == 1
-    }
-
-    /// Makes the file writable at these offsets. The stores would need more page faults.
+    /// Makes the mapping writable for the next entries. Their stores would need more page faults.
     #[cold]
-    fn prepare(&mut self, slot_at: u64, entry_at: u64) -> Result<()> {
-        if self.is_sparing {
-            // Loading the pages before the write makes them huge pages.
-            self.prepare_range(entry_at..entry_at + ENTRY_BYTES)?;
-            return self.prepare_range(slot_at..slot_at + SLOT_BYTES);
-        }
-        if !self.is_slot_prepared(slot_at) {
-            let chunk = slot_at / SLOT_CHUNK_BYTES;
-            self.prepare_range(chunk * SLOT_CHUNK_BYTES..(chunk + 1) * SLOT_CHUNK_BYTES)?;
-            self.prepared_slots[(chunk / 64) as usize] |= 1 << (chunk % 64);
-        }
-        if entry_at + ENTRY_BYTES > self.prepared_end {
-            let end = self.prepared_end + ENTRY_CHUNK_BYTES;
-            self.prepare_range(self.prepared_end..end)?;
-            self.prepared_end = end;
-        }
+    fn prepare_entries(&mut self) -> Result<()> {
+        let end = self.prepared_end + ENTRY_CHUNK_BYTES;
+        self.prepare_range(self.prepared_end..end)?;
+        self.prepared_end = end;
         Ok(())
     }
 

@@ -115,6 +115,7 @@ impl<'a> Audit<'a> {
             }
             Ok(())
         })?;
+        self.file.write_slots()?;
         for first in (0..shape.slots).step_by(CHUNK_ITEMS as usize) {
             let end = shape.slots.min(first + CHUNK_ITEMS);
             let words = self.read_words(shape.slot_at(first)..shape.slot_at(end))?;
@@ -124,7 +125,7 @@ impl<'a> Audit<'a> {
                 }
                 // The first read may have met half of a store.
                 let at = shape.slot_at(slot);
-                let _storing = self.file.storing.lock();
+                let _slots = self.file.slots.lock();
                 if self.read_words(at..at + SLOT_BYTES)? == [word] {
                     return Err(self.file.corrupt(at, "a slot does not point to its newest entry"));
                 }

@@ -52,21 +52,14 @@ impl KeyChain {
         } else {
             Opened::Mapped(file.segment.map()?)
         };
-        let at = file.shape.slot_at(file.shape.slot_of(hash));
-        if let Opened::Mapped(map) = &opened {
-            // The writer must not wait for the disk behind the lock.
-            map.make_resident(at..at + SLOT_BYTES)?;
-        }
-        let [next] = {
-            let _storing = file.storing.lock();
-            opened.words().load(at)?
-        };
+        let slot = file.shape.slot_of(hash);
+        let next = read_slot(&file, &opened, slot)?;
         // The writer updates the count before the slot.
         let count = file.count.load(Ordering::Acquire);
         let is_linear = next >= count && !file.linked.load(Ordering::Acquire);
         let next = if is_linear { count - 1 } else { next };
         if next >= count {
-            return Err(file.corrupt(at, "a slot points past the last entry"));
+            return Err(file.corrupt(file.shape.slot_at(slot), "a slot points past the last entry"));
         }
         Ok(Self { file, opened, hash, next, limit: u64::MAX, is_linear })
     }
@@ -105,4 +98,19 @@ impl KeyChain {
         let text = format!("an entry points to {position}, where no record has its key");
         self.file.corrupt(self.file.shape.slot_at(self.file.shape.slot_of(self.hash)), &text)
     }
+}
+
+/// Returns the number of the newest entry of a slot.
+fn read_slot(file: &IndexFile, opened: &Opened, slot: u32) -> Result<u32> {
+    if let Some(cache) = &*file.slots.lock() {
+        return Ok(cache.get(slot));
+    }
+    let at = file.shape.slot_at(slot);
+    if let Opened::Mapped(map) = opened {
+        // The writer must not wait for the disk behind the lock.
+        map.make_resident(at..at + SLOT_BYTES)?;
+    }
+    let _slots = file.slots.lock();
+    let [number] = opened.words().load(at)?;
+    Ok(number)
 }

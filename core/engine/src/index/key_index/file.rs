@@ -12,6 +12,7 @@ use crate::disk::{Access, Disk, File, Map};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Budget, Segment, SegmentLocation};
 use crate::index::key_index::name::index_name;
+use crate::index::key_index::slot_cache::SlotCache;
 
 /// Length of the header of an index file in bytes.
 pub const INDEX_HEADER_BYTES: u64 = 40;
@@ -86,8 +87,8 @@ impl Shape {
         self.entry_at(self.entries)
     }
 
-    /// Returns how many bytes the disk may receive after entries were added through the mapping:
-    /// all slots, and two huge pages of entries. It is 0 for a file of a few blocks.
+    /// Returns how many bytes the disk may receive after many entries were added: all slots, and
+    /// the large pages around the entries. It is 0 for a file of a few blocks.
     #[must_use]
     pub(crate) fn dirty_bytes(self) -> u64 {
         let dirty = self.file_len().min(self.slot_at(self.slots) + (4 << 20));
@@ -246,9 +247,10 @@ pub struct IndexFile {
     pub(super) linked: AtomicBool,
     /// Entries were added since the last flush. Changed while the index is locked for writing.
     pub(super) is_dirty: AtomicBool,
-    /// Held while words are written by a system call, and while a slot is read. The kernel may copy
-    /// bytes one by one, and a reader would take half of a word for corruption.
-    pub(super) storing: Mutex<()>,
+    /// The current slots, if the file may have older ones. Locked while a slot is read, and while
+    /// words are written by a system call: the kernel may copy bytes one by one, and a reader would
+    /// take half of a word for corruption.
+    pub(super) slots: Mutex<Option<Arc<SlotCache>>>,
 }
 
 impl IndexFile {
@@ -273,7 +275,7 @@ impl IndexFile {
             high_ms: AtomicI64::new(summary.high_ms),
             linked: AtomicBool::new(linked),
             is_dirty: AtomicBool::new(false),
-            storing: Mutex::default(),
+            slots: Mutex::default(),
         }
     }
 
@@ -291,6 +293,17 @@ impl IndexFile {
             low_ms: self.low_ms.load(Ordering::Relaxed),
             high_ms: self.high_ms.load(Ordering::Relaxed),
         }
+    }
+
+    /// Gives the file the slots of all entries that were added before this call. It may be repeated
+    /// after an error.
+    pub(super) fn write_slots(&self) -> Result<()> {
+        let Some(cache) = self.slots.lock().clone() else { return Ok(()) };
+        for block in cache.blocks() {
+            let _slots = self.slots.lock();
+            cache.write_block(block)?;
+        }
+        Ok(())
     }
 
     /// Called by the writer before it adds the entries of a record.

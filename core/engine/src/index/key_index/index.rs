@@ -18,9 +18,9 @@ use crate::index::key_index::hash::{KeyKind, hash_record};
 use crate::index::key_index::name::parse_index_name;
 use crate::record::MessageView;
 
-/// Bytes of log between two flushes of the index. New entries modify pages all over the slots, and
-/// each flush write-protects these pages again. Reading this much of the log after a crash takes
-/// about a tenth of a second.
+/// Bytes of log between two flushes of the index. New entries modify pages all over the slots, so
+/// each flush writes all of them. Reading this much of the log after a crash takes about a tenth of
+/// a second.
 const SYNC_BYTES: u64 = 256 << 20;
 
 /// The durable index files, which contain the keys of all records below a position.
@@ -360,6 +360,10 @@ impl KeyIndex {
                 let _adding = self.active.lock();
                 file.is_dirty.store(false, Ordering::Relaxed);
             }
+            if let Err(error) = file.write_slots() {
+                file.is_dirty.store(true, Ordering::Relaxed);
+                return Err(error);
+            }
             let synced = file.segment.sync();
             file.segment.close_file();
             if synced.is_err() {
@@ -394,7 +398,9 @@ impl KeyIndex {
 
     /// Closes the file that entries are added to. Requires: no more entries are added.
     pub(crate) fn close_files(&self) {
-        *self.active.lock() = None;
+        if let Some(active) = self.active.lock().take() {
+            *active.file.slots.lock() = None;
+        }
     }
 
     /// Stops writing catalogues because the index is incomplete. When the store is reopened, the

@@ -13,6 +13,7 @@ mod hash;
 mod index;
 mod name;
 mod scan;
+mod slot_cache;
 #[cfg(test)]
 mod tests;
 mod writer;

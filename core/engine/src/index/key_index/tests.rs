@@ -89,6 +89,7 @@ fn file_bytes_match_format() {
         writer.add(first, START_MS, &[0x7B44_6FA3, 0x62C3_592C]).unwrap();
         writer.add(Position::new(0x4000_00A7), START_MS + 7999, &[0x62C3_592C]).unwrap();
     }
+    index.sync().unwrap();
     let path = Path::new("/index/20231114221320123");
     let bytes = disk.read(path).unwrap().unwrap();
     assert_eq!(bytes.len(), 160);
@@ -315,6 +316,7 @@ fn read_only_index_covers_only_known_records() {
     add(&index, 0..12).unwrap();
     let catalogue = synced(&index);
     add(&index, 12..15).unwrap();
+    index.sync().unwrap();
     drop(index);
     disk.set_read_only(Path::new("/"), true);
     let range = Position::ZERO..Position::new(2000);
@@ -379,7 +381,7 @@ fn invalid_links_are_reported_as_corrupt() {
     let disk = Arc::new(MemDisk::new());
     let index = opened(&disk, None);
     for n in 0..9 {
-        index.writer().add(Position::new(100 * n), START_MS, &[5]).unwrap();
+        index.writer().sparing(true).add(Position::new(100 * n), START_MS, &[5]).unwrap();
         index.writer().advance(Position::new(100 * n + 100));
     }
     let path = files(&disk)[0].clone();
@@ -452,4 +454,26 @@ fn lookups_run_concurrently_with_writes() {
         }
     });
     check(&index, 0..2000);
+}
+
+/// A system that is short of memory writes each dirty page again and again.
+#[test]
+fn slots_reach_the_file_only_when_it_is_flushed_or_full() {
+    let disk = Arc::new(MemDisk::new());
+    let index = opened(&disk, None);
+    let slots = || {
+        let bytes = disk.read(&files(&disk)[0]).unwrap().unwrap();
+        bytes[SHAPE.slot_at(0) as usize..SHAPE.entry_at(0) as usize].to_vec()
+    };
+    add(&index, 0..4).unwrap();
+    check(&index, 0..4);
+    assert!(slots().iter().all(|&byte| byte == 0));
+    synced(&index);
+    let flushed = slots();
+    assert!(flushed.iter().any(|&byte| byte != 0));
+    add(&index, 4..8).unwrap();
+    assert_eq!(slots(), flushed);
+    add(&index, 8..12).unwrap();
+    assert_ne!(slots(), flushed);
+    check(&index, 0..12);
 }

@@ -8,7 +8,7 @@ use crate::base::sync::MutexGuard;
 use crate::error::Result;
 use crate::files::segment::Segment;
 use crate::index::key_index::active::Active;
-use crate::index::key_index::file::{END_MS, IndexFile, KeyIndexStorage, SLOT_BYTES, Summary};
+use crate::index::key_index::file::{END_MS, IndexFile, KeyIndexStorage, Summary};
 use crate::index::key_index::index::KeyIndex;
 use crate::index::key_index::name::index_number;
 
@@ -28,7 +28,8 @@ impl KeyIndex {
     }
 
     /// Durably corrects the header and the slots of the last file after a crash, unless a new entry
-    /// has done so. In a store that was closed cleanly, every program trusts them.
+    /// has done so, and writes the slots that are only in memory. In a store that was closed
+    /// cleanly, every program trusts them.
     ///
     /// `store_ms` returns the store time of the record at a position, or `None` if it is gone.
     pub(crate) fn finish_recovery(
@@ -37,6 +38,7 @@ impl KeyIndex {
     ) -> Result<()> {
         let files = self.files();
         let Some(last) = files.last().filter(|_| self.is_writable()) else { return Ok(()) };
+        last.write_slots()?;
         let summary = last.summary();
         if last.linked.load(Ordering::Relaxed) || summary.count >= last.shape.entries {
             return Ok(());
@@ -80,8 +82,8 @@ impl Drop for KeyWriter<'_> {
 }
 
 impl KeyWriter<'_> {
-    /// Sets whether entries are written by system calls, which change single blocks instead of huge
-    /// pages. This is for few entries: it takes much longer.
+    /// Sets whether entries are written by system calls, which change single blocks instead of all
+    /// slots. This is for few entries: it takes much longer.
     #[must_use]
     pub(crate) fn sparing(mut self, is_sparing: bool) -> Self {
         self.is_sparing = is_sparing;
@@ -114,10 +116,8 @@ impl KeyWriter<'_> {
     /// Prefetches the slots of these hashes. Does not block.
     #[inline]
     pub(crate) fn prefetch(&self, hashes: &[u32]) {
-        let Some(active) = &*self.active else { return };
-        for &hash in hashes {
-            let at = active.file.shape.slot_at(active.file.shape.slot_of(hash));
-            active.map.prefetch(at, SLOT_BYTES as u32);
+        if let Some(active) = &*self.active {
+            active.prefetch(hashes);
         }
     }
 
@@ -145,7 +145,7 @@ impl KeyWriter<'_> {
     #[cold]
     fn change_file(&mut self, store_ms: i64) -> Result<()> {
         if let Some(full) = &mut *self.active {
-            full.save_header()?;
+            full.finish()?;
             self.index.set_full_ms(full.map.load_u64(END_MS)? as i64);
         }
         *self.active = Some(self.next_active(store_ms)?);

@@ -211,3 +211,16 @@ fn a_disk_is_only_compared_with_those_of_its_role() {
     append_durably(&store, 10);
     assert_eq!(slow_ones(&store), [false; 2]);
 }
+
+#[test]
+fn a_disk_that_was_only_busy_is_not_called_slow() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    machine.disk.set_latency(&machine.clock, &["/d0"], 500);
+    for _ in 0..3 {
+        store.append_durable(&Message::new(TOPIC, 0, b"paid")).unwrap();
+    }
+    machine.disk.set_latency(&machine.clock, &[], 0);
+    machine.probe_after(&store, 0);
+    assert!(store.disks().unwrap()[0].slow.is_none());
+}

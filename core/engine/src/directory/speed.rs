@@ -2,8 +2,9 @@
 //!
 //! Speeds are compared by their *pace*: the time that it takes to make [`TRIAL_BYTES`] durable. A
 //! disk *lags* if most of its latest flushes were slower than any working hard disk. Its peers may
-//! not have flushed for hours, so they then run a *trial*, which writes that many bytes. A slow
-//! disk gets no segments, and so needs trials of its own to recover.
+//! not have flushed for hours, so they then run a *trial*, which writes that many bytes. If they
+//! are much faster, the disk runs one too, because it may only have been busy. A slow disk gets no
+//! segments, and so needs further trials to recover.
 
 use std::time::Duration;
 
@@ -18,11 +19,11 @@ const GOOD_PACE: Duration = Duration::from_millis(200);
 /// A slow disk takes this many times as long as the median of its peers.
 const SLOW_FACTOR: u32 = 5;
 
-/// The time between two trials of a slow disk, in milliseconds.
-const SLOW_TRIAL_MS: i64 = 30_000;
+/// The time between two trials of a disk that is or seems slow, in milliseconds.
+pub(super) const SLOW_TRIAL_MS: i64 = 30_000;
 
 /// The least time between two trials of another disk, in milliseconds.
-const PEER_TRIAL_MS: i64 = 600_000;
+pub(super) const PEER_TRIAL_MS: i64 = 600_000;
 
 /// What is known about the speed of one disk.
 #[derive(Clone, Debug, Default)]
@@ -39,19 +40,30 @@ pub(super) struct Speed {
 pub(super) enum Trial {
     #[default]
     None,
-    Running,
+    /// It has begun at this steady time.
+    Running { since_ms: i64 },
     /// It has ended at this steady time. One that has failed has no pace.
-    Ended {
-        at_ms: i64,
-        pace: Option<Duration>,
-    },
+    Ended { at_ms: i64, pace: Option<Duration> },
 }
 
 impl Trial {
     pub(super) fn pace(self) -> Option<Duration> {
         match self {
             Self::Ended { pace, .. } => pace,
-            Self::None | Self::Running => None,
+            Self::None | Self::Running { .. } => None,
+        }
+    }
+
+    fn is_running(self) -> bool {
+        matches!(self, Self::Running { .. })
+    }
+
+    /// Returns true if another one is due, `interval_ms` after this one.
+    pub(super) fn is_outdated(self, interval_ms: i64, now_ms: i64) -> bool {
+        match self {
+            Self::None => true,
+            Self::Running { .. } => false,
+            Self::Ended { at_ms, .. } => now_ms - at_ms >= interval_ms,
         }
     }
 }
@@ -67,34 +79,32 @@ impl Speed {
         if median > GOOD_PACE { Some(median) } else { None }
     }
 
-    /// Returns true if the disk needs a new trial for a comparison at the steady time `now_ms`.
-    pub(super) fn needs_trial(&self, now_ms: i64) -> bool {
-        let interval_ms = if self.slowness.is_some() { SLOW_TRIAL_MS } else { PEER_TRIAL_MS };
-        match self.trial {
-            Trial::None => true,
-            Trial::Running => false,
-            Trial::Ended { at_ms, .. } => now_ms - at_ms >= interval_ms,
-        }
-    }
-
     /// Compares the `pace` of the disk, which has done `flushes`, with the trials of its peers.
-    /// Changes nothing while their median is unknown.
+    /// Changes nothing while their median is unknown, or while its own trial may still clear it.
     pub(super) fn judge(&mut self, pace: Duration, peers: &[Trial], flushes: u64, now_ms: i64) {
-        let mut paces: Vec<_> = peers.iter().filter_map(|trial| trial.pace()).collect();
-        paces.sort_unstable();
-        let running = peers.iter().filter(|&&trial| trial == Trial::Running).count();
-        let count = paces.len() + running;
-        if count == 0 || pace <= GOOD_PACE {
+        let is_slow = |pace| usual_pace(peers).is_some_and(|usual| is_much_slower(pace, usual));
+        let mut pace = pace;
+        if self.slowness.is_none() && is_slow(pace) {
+            match self.trial {
+                Trial::Running { since_ms } => {
+                    if !is_slow(Duration::from_millis(now_ms.abs_diff(since_ms))) {
+                        return;
+                    }
+                }
+                // Without a recent trial, the flushes stand for one.
+                trial if trial.is_outdated(SLOW_TRIAL_MS, now_ms) => {
+                    self.trial = Trial::Ended { at_ms: now_ms, pace: Some(pace) };
+                }
+                trial => pace = trial.pace().unwrap_or(pace),
+            }
+        }
+        let has_peers = peers.iter().any(|trial| trial.is_running() || trial.pace().is_some());
+        if !has_peers || pace <= GOOD_PACE {
             return self.set_normal(flushes);
         }
-        // The trials that are still running count as the slowest ones.
-        let Some(&usual) = paces.get((count - 1) / 2) else { return };
-        if pace < usual * SLOW_FACTOR {
+        let Some(usual) = usual_pace(peers) else { return };
+        if !is_much_slower(pace, usual) {
             return self.set_normal(flushes);
-        }
-        if self.slowness.is_none() && self.trial != Trial::Running {
-            // The flushes stand for its first trial.
-            self.trial = Trial::Ended { at_ms: now_ms, pace: Some(pace) };
         }
         self.slowness = Some(format!(
             "it takes {} ms to flush up to {} MiB, and the other disks take {} ms",
@@ -109,6 +119,18 @@ impl Speed {
         self.slowness = None;
         self.judged_flushes = flushes;
     }
+}
+
+/// Returns the median pace of `peers`, if that is known. Running trials count as the slowest ones.
+pub(super) fn usual_pace(peers: &[Trial]) -> Option<Duration> {
+    let mut paces: Vec<_> = peers.iter().filter_map(|trial| trial.pace()).collect();
+    paces.sort_unstable();
+    let count = paces.len() + peers.iter().filter(|trial| trial.is_running()).count();
+    paces.get(count.checked_sub(1)? / 2).copied()
+}
+
+pub(super) fn is_much_slower(pace: Duration, usual: Duration) -> bool {
+    pace > GOOD_PACE && pace >= usual * SLOW_FACTOR
 }
 
 fn pace_of(flush: &Flush) -> Option<Duration> {
@@ -149,18 +171,35 @@ mod tests {
 
     #[test]
     fn a_disk_is_compared_with_the_median_of_its_peers() {
+        let running = Trial::Running { since_ms: 0 };
         let rows: [(&[Trial], bool); 6] = [
             (&[], false),
             (&[ended(200)], true),
             (&[ended(201)], false),
             (&[ended(1), ended(900), ended(900)], false),
-            (&[ended(1), Trial::Running, Trial::Running], false),
-            (&[ended(1), ended(1), Trial::Running], true),
+            (&[ended(1), running, running], false),
+            (&[ended(1), ended(1), running], true),
         ];
         for (peers, is_slow) in rows {
             let mut speed = Speed::default();
             speed.judge(Duration::from_secs(1), peers, 3, 0);
             assert_eq!(speed.slowness.is_some(), is_slow, "{peers:?}");
+        }
+    }
+
+    #[test]
+    fn a_disk_is_only_slow_if_its_own_trial_is() {
+        let running = Trial::Running { since_ms: 0 };
+        let rows = [
+            (ended(10), 0, false),
+            (ended(900), 0, true),
+            (running, 100, false),
+            (running, 900, true),
+        ];
+        for (trial, now_ms, is_slow) in rows {
+            let mut speed = Speed { trial, ..Speed::default() };
+            speed.judge(Duration::from_secs(1), &[ended(10)], 3, now_ms);
+            assert_eq!(speed.slowness.is_some(), is_slow, "{trial:?} at {now_ms}");
         }
     }
 }

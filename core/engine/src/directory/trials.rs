@@ -6,7 +6,9 @@ use std::time::Duration;
 use crate::directory::drive::Drive;
 use crate::directory::drives::Drives;
 use crate::directory::retention::{Directory, spread};
-use crate::directory::speed::{TRIAL_BYTES, Trial};
+use crate::directory::speed::{
+    PEER_TRIAL_MS, SLOW_TRIAL_MS, TRIAL_BYTES, Trial, is_much_slower, usual_pace,
+};
 use crate::disk::Disk;
 use crate::error::Result;
 
@@ -49,15 +51,18 @@ impl Drives {
 fn compare(row: &Directory, drive: &Arc<Drive>, writers: &[(Directory, Arc<Drive>)]) {
     let activity = drive.disk.activity();
     let pace = match drive.slowness() {
-        Some(_) => drive.current_trial(row).pace(),
+        Some(_) => drive.current_trial(row, SLOW_TRIAL_MS).pace(),
         None => drive.with_speed(|speed| speed.lagging_pace(&activity)),
     };
     let Some(pace) = pace else { return };
     let mut peers = Vec::new();
     for (other, peer) in writers {
         if other.role == row.role && peer.device() != drive.device() && peer.slowness().is_none() {
-            peers.push(peer.current_trial(other));
+            peers.push(peer.current_trial(other, PEER_TRIAL_MS));
         }
+    }
+    if usual_pace(&peers).is_some_and(|usual| is_much_slower(pace, usual)) {
+        drive.current_trial(row, SLOW_TRIAL_MS);
     }
     let now_ms = drive.machine.clock.steady_ms();
     drive.with_speed(|speed| speed.judge(pace, &peers, activity.flushes, now_ms));
@@ -69,12 +74,13 @@ impl Drive {
         self.with_speed(|speed| speed.slowness.clone())
     }
 
-    /// Returns the last trial. First starts another one if that is due and causes no deletion.
-    /// Requires: no other thread probes.
-    fn current_trial(self: &Arc<Self>, row: &Directory) -> Trial {
+    /// Returns the last trial. First starts another one if that is `interval_ms` old, unless
+    /// it would cause a deletion. Requires: no other thread probes.
+    fn current_trial(self: &Arc<Self>, row: &Directory, interval_ms: i64) -> Trial {
         let now_ms = self.machine.clock.steady_ms();
-        if self.with_speed(|speed| speed.needs_trial(now_ms)) && row.has_room(TRIAL_BYTES) {
-            self.with_speed(|speed| speed.trial = Trial::Running);
+        let is_due = self.with_speed(|speed| speed.trial.is_outdated(interval_ms, now_ms));
+        if is_due && row.has_room(TRIAL_BYTES) {
+            self.with_speed(|speed| speed.trial = Trial::Running { since_ms: now_ms });
             let drive = Arc::clone(self);
             drop(self.machine.pool.run(move || drive.run_trial()));
         }

@@ -116,19 +116,6 @@ fn a_frozen_root_holds_up_no_indexing() {
 }
 
 #[test]
-fn a_disk_that_was_only_busy_is_not_called_slow() {
-    let machine = Machine::default();
-    let store = machine.open(options());
-    machine.disk.set_latency(&machine.clock, &["/d0"], 500);
-    for _ in 0..3 {
-        store.append_durable(&Message::new(TOPIC, 0, b"paid")).unwrap();
-    }
-    machine.disk.set_latency(&machine.clock, &[], 0);
-    machine.probe_after(&store, 0);
-    known_fault("busy-disk-seems-slow", store.disks().unwrap()[0].slow.is_none());
-}
-
-#[test]
 fn state_that_was_set_without_a_writable_directory_is_rebuilt() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();

@@ -19,8 +19,8 @@ fn a_follower_leaves_a_slow_disk() {
     for _ in 0..3 {
         append();
     }
-    machine.disk.set_latency(&machine.clock, &[], 0);
     wait_for(&follower, |_| follower.disks().unwrap().iter().any(|disk| disk.slow.is_some()));
+    machine.disk.set_latency(&machine.clock, &[], 0);
     wait_for(&follower, |_| follower.segments().unwrap()[0].path != path);
     append();
 }

@@ -2679,7 +2679,10 @@ export interface Inspection {
   losses: Loss[];
   /** The progress and the results of scrubbing. */
   scrub: ScrubReport;
-  /** The length of the log that a new root has yet to index, in bytes. Otherwise 0. */
+  /**
+   * The length of the log that has yet to be indexed for a new root, or for queues that have lost
+   * their files, in bytes. Otherwise 0.
+   */
   backfillBytes: number;
   /** Number of files that are mapped into memory. */
   maps: number;

@@ -97,7 +97,7 @@ fn positions(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
     let mut indexed = watermarks.indexed.to_string();
     if inspection.backfill_bytes > 0 {
         let left = HumanBytes(inspection.backfill_bytes);
-        indexed = format!("{indexed} (the new root has yet to index the first {left})");
+        indexed = format!("{indexed} (some queues still lack the first {left})");
     }
     let scrubbed = scrub::age_text(&inspection.scrub);
     let rows = [

@@ -186,7 +186,7 @@ pub struct Conditions {
     pub is_evicted: bool,
     /// A file, and the offset of a sector in it that cannot be read, not even through a mapping.
     pub bad_sector: Option<(PathBuf, u64)>,
-    /// That sector stays with its file when the file is renamed.
+    /// That sector stays with its file when the file is renamed, and ends with it.
     pub bad_sector_moves: bool,
     /// Like `bad_sector`, but the cache still has its bytes.
     pub cached_bad_sector: Option<(PathBuf, u64)>,
@@ -715,7 +715,12 @@ impl Disk for FaultDisk {
         self.enter_path(Operation::Remove, path)?;
         self.check_owner(path)?;
         self.plan().conditions.protected.take_if(|protected| protected == path);
-        self.inner().remove(path)
+        self.inner().remove(path)?;
+        let conditions = &mut self.plan().conditions;
+        if conditions.bad_sector_moves {
+            conditions.bad_sector.take_if(|(bad, _)| bad == path);
+        }
+        Ok(())
     }
 
     fn new_pool(&self) -> Arc<dyn Pool> {

@@ -427,8 +427,8 @@ class Inspection:
         offline: Ranges of the log that are in offline directories, as positions.
         losses: The messages that are lost or offline. May be empty while the root is offline.
         scrub: The progress and the results of scrubbing.
-        backfill_bytes: The length of the log that a new root has yet to index, in bytes. Otherwise
-            0.
+        backfill_bytes: The length of the log that has yet to be indexed for a new root, or for
+            queues that have lost their files, in bytes. Otherwise 0.
         maps: Number of files that are mapped into memory.
         refused: Why appends are refused, if they are.
         unfreed: The likely cause if deleting segments frees no space.

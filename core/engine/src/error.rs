@@ -160,10 +160,10 @@ impl Error {
         self
     }
 
-    /// Creates the error for messages that a new root has yet to index.
+    /// Creates the error for messages that the backfill has yet to index.
     #[cold]
     pub(crate) fn not_backfilled(path: &Path) -> Self {
-        Self::new(ErrorKind::Offline, "the new root has not indexed the older messages yet")
+        Self::new(ErrorKind::Offline, "the store has not indexed the older messages yet")
             .with_advice("it does so while the store is open for writing")
             .with_source(io::Error::new(io::ErrorKind::WouldBlock, "try again later"))
             .at(path)

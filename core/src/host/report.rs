@@ -191,7 +191,8 @@ pub struct Inspection {
     pub losses: Vec<Loss>,
     /// The progress and the results of scrubbing.
     pub scrub: ScrubReport,
-    /// The length of the log that a new root has yet to index, in bytes. Otherwise 0.
+    /// The length of the log that has yet to be indexed for a new root, or for queues that have
+    /// lost their files, in bytes. Otherwise 0.
     pub backfill_bytes: u64,
     /// Number of files that are mapped into memory.
     pub maps: usize,

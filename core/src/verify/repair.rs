@@ -1,9 +1,9 @@
 //! Repair: turns the findings of a verification into a plan and applies it.
 //!
-//! Repair has no recovery logic of its own. It gives segment files their correct length, overwrites
-//! corrupt ranges with records that recovery reads like any other, and then opens and closes the
-//! store: recovery truncates the tail and rebuilds derived files. All bytes that are removed or
-//! overwritten are saved first.
+//! Repair has no recovery logic of its own. It replaces segment files that have a wrong length or
+//! bad sectors, overwrites corrupt ranges with records that recovery reads like any other, and then
+//! opens and closes the store: recovery truncates the tail and rebuilds derived files. All bytes
+//! that are removed or overwritten are saved first.
 
 use std::fmt;
 use std::ops::Range;
@@ -20,7 +20,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
 use spanlog_engine::log::{can_fill, fill, resize, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
-use spanlog_engine::recovery::Survey;
+use spanlog_engine::recovery::{Survey, can_renew, renew};
 
 use crate::cursor::decode_value;
 use crate::finding::{Finding, FindingKind};
@@ -64,6 +64,14 @@ pub enum RepairAction {
         /// The range, in positions of the log.
         range: Range<Position>,
     },
+    /// Replaces a segment file that has bad sectors with a copy of its readable bytes, and sets the
+    /// old file aside. A second verification then finds the records that lack bytes.
+    Renew {
+        /// The file.
+        path: PathBuf,
+        /// The range of its segment, in positions of the log.
+        range: Range<Position>,
+    },
     /// Saves the bytes that a crash left after the end of the log, and truncates the log there.
     TruncateTail {
         /// The file in which the range begins.
@@ -97,6 +105,7 @@ impl RepairAction {
             Self::Discard { .. } => "discard",
             Self::Abandon { .. } => "abandon",
             Self::Pad { .. } => "pad",
+            Self::Renew { .. } => "renew",
             Self::TruncateTail { .. } => "truncate_tail",
             Self::RebuildQueues => "rebuild_queues",
             Self::RebuildKeys => "rebuild_keys",
@@ -114,9 +123,9 @@ impl RepairAction {
             | Self::SetAside { path }
             | Self::Discard { path }
             | Self::RepairJournal { path } => (Some(path), None),
-            Self::Pad { path, range } | Self::TruncateTail { path, range } => {
-                (Some(path), Some(range.clone()))
-            }
+            Self::Pad { path, range }
+            | Self::Renew { path, range }
+            | Self::TruncateTail { path, range } => (Some(path), Some(range.clone())),
             Self::Abandon { range } => (None, Some(range.clone())),
             _ => (None, None),
         }
@@ -145,6 +154,10 @@ impl fmt::Display for RepairAction {
                     path.display()
                 )
             }
+            Self::Renew { path, .. } => {
+                let path = path.display();
+                write!(f, "set {path} aside and replace it with a copy without its bad sectors")
+            }
             Self::TruncateTail { path, range } => {
                 let count = bytes(range);
                 let at = range.start;
@@ -166,6 +179,14 @@ impl fmt::Display for RepairAction {
             }
         }
     }
+}
+
+/// What the actions of a plan have done so far.
+#[derive(Debug, Default)]
+struct Done {
+    /// The files with the original bytes.
+    saved: Vec<PathBuf>,
+    has_new_segment: bool,
 }
 
 /// The actions that repair a store, derived from a verification. Nothing is changed before
@@ -229,6 +250,12 @@ impl RepairPlan {
                 RepairAction::Abandon { range }
             }
             FindingKind::Record if self.can_pad(&range) => RepairAction::Pad { path, range },
+            FindingKind::Unreadable => match survey.snapshot.find(range.start) {
+                Some(segment) if can_renew(&survey, segment) => {
+                    RepairAction::Renew { path, range: segment.base()..segment.end() }
+                }
+                _ => return self.unrepairable.push(finding.clone()),
+            },
             FindingKind::TornTail => RepairAction::TruncateTail { path, range },
             FindingKind::Segment => match fault_action(finding, &survey) {
                 Some(action) => action,
@@ -278,8 +305,8 @@ impl RepairPlan {
     /// Applies the plan, then opens and closes the store, which recovers it. Returns the files that
     /// contain the original bytes of everything that was removed or overwritten.
     ///
-    /// After a [`RepairAction::Resize`] the store is not opened: run another verification, which
-    /// checks the records of the new file.
+    /// After a [`RepairAction::Resize`] or a [`RepairAction::Renew`] the store is not opened: run
+    /// another verification, which checks the records of the new file.
     ///
     /// # Errors
     /// `Invalid` if records would be removed from the middle of a replicated log.
@@ -290,14 +317,15 @@ impl RepairPlan {
         self.survey.check_process()?;
         self.check_not_replicated()?;
         assert!(self.actions.is_sorted_by_key(order), "files are repaired before the log");
-        let mut saved = Vec::new();
+        let mut done = Done::default();
         {
             let _locks = self.lock()?;
             for action in &self.actions {
-                self.apply_one(action, &mut saved)?;
+                self.apply_one(action, &mut done)?;
             }
         }
-        if self.actions.iter().any(|action| matches!(action, RepairAction::Resize { .. })) {
+        let Done { mut saved, has_new_segment } = done;
+        if has_new_segment {
             // The records of the new file are not known yet.
             return Ok(saved);
         }
@@ -332,7 +360,8 @@ impl RepairPlan {
     fn check_not_replicated(&self) -> Result<()> {
         let path = private_dir(&self.survey.root).join(REPLICATION);
         let removes_records = self.actions.iter().any(|action| {
-            matches!(action, RepairAction::Pad { .. } | RepairAction::Abandon { .. })
+            use RepairAction::{Abandon, Pad, Renew};
+            matches!(action, Pad { .. } | Renew { .. } | Abandon { .. })
         });
         if removes_records && self.survey.disk.stat(&path)?.is_some() {
             let text = "cannot repair the log of a replicated store: start the node, which \
@@ -365,11 +394,19 @@ impl RepairPlan {
         Ok(locks)
     }
 
-    fn apply_one(&self, action: &RepairAction, saved: &mut Vec<PathBuf>) -> Result<()> {
+    fn apply_one(&self, action: &RepairAction, done: &mut Done) -> Result<()> {
+        let Done { saved, has_new_segment } = done;
         let disk = self.survey.disk.as_ref();
         match action {
             RepairAction::Resize { path, len_bytes } => {
                 saved.push(resize(disk, path, *len_bytes)?);
+                *has_new_segment = true;
+            }
+            RepairAction::Renew { range, .. } => {
+                let segment = self.survey.snapshot.find(range.start).expect("it was planned");
+                let old = renew(&self.survey, segment, range.start)?;
+                *has_new_segment |= old.is_some();
+                saved.extend(old);
             }
             RepairAction::SetAside { path } => saved.push(set_aside(disk, path)?),
             RepairAction::Discard { path } => discard(disk, path)?,
@@ -429,12 +466,13 @@ fn order(action: &RepairAction) -> (u8, u64) {
         RepairAction::Discard { .. } => (0, 1),
         RepairAction::Pad { range, .. } => (1, range.start.get()),
         RepairAction::TruncateTail { range, .. } => (2, range.start.get()),
-        RepairAction::Abandon { range } => (3, range.start.get()),
-        RepairAction::RebuildQueues => (4, 0),
-        RepairAction::RebuildKeys => (5, 0),
-        RepairAction::RepairJournal { .. } => (6, 0),
-        RepairAction::RewriteRegistry => (7, 0),
-        RepairAction::RewriteWatermarks => (8, 0),
+        RepairAction::Renew { range, .. } => (3, range.start.get()),
+        RepairAction::Abandon { range } => (4, range.start.get()),
+        RepairAction::RebuildQueues => (5, 0),
+        RepairAction::RebuildKeys => (6, 0),
+        RepairAction::RepairJournal { .. } => (7, 0),
+        RepairAction::RewriteRegistry => (8, 0),
+        RepairAction::RewriteWatermarks => (9, 0),
     }
 }
 

@@ -19,7 +19,7 @@ use spanlog_engine::log::{
 };
 use spanlog_engine::options::Table;
 use spanlog_engine::record::MessageView;
-use spanlog_engine::recovery::{Survey, pass_bad_sector};
+use spanlog_engine::recovery::{Survey, pass_bad_sector, scan_from};
 
 use crate::finding::{Finding, FindingKind, VerificationReport};
 use crate::handle::Store;
@@ -176,7 +176,7 @@ impl Verification {
             report.backfill_end = table.backfill_end();
         }
         report.bridged = survey.directories.registry().bridged;
-        let mut scan = Scan::new(survey.snapshot.clone(), start);
+        let mut scan = scan_from(&survey, start);
         scan.set_limit(limit.unwrap_or(Published::all()));
         let queues = QueueAudit::begin(&survey.queues, &mut report)?;
         let keys = KeyAudit::begin(&survey, &mut report)?;
@@ -475,7 +475,7 @@ impl Verification {
 
     fn finish_log(&mut self, end: Position) -> Result<()> {
         self.end = Some(end);
-        self.scan.leave_segment();
+        self.scan.release();
         let mut should_reach = self.survey.flushed();
         // Without saved watermarks, the consume queues show where a closed log ended.
         if self.survey.clean && self.survey.watermarks.is_none() {
@@ -524,6 +524,7 @@ impl Verification {
             let from = at.max(segment.base());
             let finding = Finding::new(kind, segment.path(), text);
             let finding = finding.with_bytes(from.since(segment.base())..segment.len_bytes());
+            let finding = finding.repairable_if(is_offline || is_device_error(&error));
             self.report.add(finding.with_range(from..segment.end()));
             let is_denied = error
                 .io_error()

@@ -12,7 +12,7 @@ use spanlog::{Error, ErrorKind, Options};
 use super::Guarantee::{Answers, BadFile, Damage, Liveness, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
 use super::loss::AUDITOR;
-use super::maintenance::{repair, verify};
+use super::maintenance::{repair, repair_on, verify};
 use super::model::{JOBS, Kind, State};
 use super::policy::giving;
 use super::view::{View, read_state};
@@ -27,6 +27,9 @@ const DERIVED: [&str; 6] =
 
 /// The file of a replicated store. It cannot be ignored, because its store may be a follower.
 const REPLICATION: &str = ".spanlog/replication";
+
+/// A bad sector makes so many bytes unreadable.
+const PAGE_BYTES: u64 = 4096;
 
 /// A copy of all disks at an earlier time.
 #[derive(Debug)]
@@ -226,6 +229,8 @@ pub fn spoil_file(world: &mut World) -> Checked {
         // After a kill, corrupt bytes can look like a torn write.
         2 | 3 => corrupt_record(world),
         4 if kills => flip_in_journal(world),
+        4 => spoil_sector(world),
+        5 => world.shut_down(kills).and_then(|_| delete_queue_files(world)),
         _ => corrupt_root_file(world),
     }
 }
@@ -359,6 +364,39 @@ fn corrupt_record(world: &mut World) -> Checked {
     ensure!(Damage, is_found, "byte {at} is corrupt, but verification finds {findings:?}");
     let options = world.options.clone();
     repair_and_open(world, &options)
+}
+
+/// Makes a sector of a closed log unreadable. A repair must give up only the records that it
+/// touches.
+fn spoil_sector(world: &mut World) -> Checked {
+    let mut segments = world.shut_down(false)?;
+    // A file without any readable sector is lost as a whole.
+    segments.retain(|segment| segment.len_bytes >= 2 * PAGE_BYTES);
+    let Some(segment) = world.rng.choice(segments) else { return world.open() };
+    let at = world.rng.u64(..segment.len_bytes / PAGE_BYTES) * PAGE_BYTES;
+    world.note(format!("byte {at} of {} is unreadable", segment.path.display()));
+    let disk = world.healthy_disk();
+    let bad_sector = Some((segment.path.clone(), at));
+    disk.set_conditions(Conditions { bad_sector, bad_sector_moves: true, ..Conditions::default() });
+    let start = segment.base.get() + at;
+    world.lose(start..start + PAGE_BYTES);
+    let options = world.options.clone();
+    let verification = Liveness.require("repair", repair_on(world, &disk, &options))?;
+    let findings = verification.findings();
+    ensure!(Liveness, verification.is_sound(), "a bad sector remains after a repair: {findings:?}");
+    repair_and_open(world, &options)
+}
+
+/// Deletes a file of a consume queue, or all files of that queue.
+fn delete_queue_files(world: &mut World) -> Checked {
+    let paths = files(world.mem.as_ref(), &world.root.join("consumequeue"));
+    let Some((mut path, _)) = world.rng.choice(paths) else { return world.open() };
+    if world.rng.bool() {
+        path.pop();
+    }
+    world.note(format!("{} is deleted", path.display()));
+    world.mem.lose(&path);
+    BadFile.require("open the store", world.open())
 }
 
 fn delete_derived(world: &mut World) -> Checked {

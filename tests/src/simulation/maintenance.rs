@@ -616,8 +616,13 @@ pub fn stop_and_repair(world: &mut World) -> Checked {
 
 /// Does what `spanlog repair --apply` does, and returns the last verification.
 pub fn repair(world: &mut World, options: &Options) -> Checked<Verification> {
+    repair_on(world, &world.healthy_disk(), options)
+}
+
+/// Like [`repair`], on a disk that may have faults.
+pub fn repair_on(world: &mut World, disk: &FaultDisk, options: &Options) -> Checked<Verification> {
     for _ in 0..MAX_REPAIRS {
-        let verification = verify(&world.healthy_disk(), &world.clock, &world.root, Some(options))?;
+        let verification = verify(disk, &world.clock, &world.root, Some(options))?;
         let plan = RepairPlan::of(&verification)?;
         if plan.is_empty() {
             return Ok(verification);
@@ -625,5 +630,5 @@ pub fn repair(world: &mut World, options: &Options) -> Checked<Verification> {
         world.note(format!("  repair: {:?}", plan.actions()));
         plan.apply()?;
     }
-    verify(&world.healthy_disk(), &world.clock, &world.root, Some(options))
+    verify(disk, &world.clock, &world.root, Some(options))
 }

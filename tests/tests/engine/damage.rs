@@ -15,8 +15,7 @@ use spanlog::report::Damaged;
 use spanlog::{
     Cursor, CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
 };
-use spanlog_tests::fault_disk::{Conditions, Failure, Fault, Operation};
-use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{self, ROOT, TOPIC, files, open};
@@ -63,7 +62,11 @@ impl Subject {
     fn spoil_sector(&self, number: u64) -> Vec<u64> {
         let bad_sector = Some((self.path.clone(), number * PAGE_BYTES));
         self.machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
-        let start = Position::new(SEGMENT_BYTES + number * PAGE_BYTES);
+        self.touched_by(Position::new(SEGMENT_BYTES + number * PAGE_BYTES))
+    }
+
+    /// Returns the offsets of the messages that have bytes in the sector at `start`.
+    fn touched_by(&self, start: Position) -> Vec<u64> {
         let is_touched = |offset: &u64| {
             let record = &self.records[*offset as usize];
             record.start < start + PAGE_BYTES && start < record.end
@@ -467,16 +470,93 @@ fn a_verification_continues_after_a_bad_sector() {
     assert_eq!(check.report().records, COUNT - touched.len() as u64 - 1);
 }
 
-#[test]
-fn a_repair_gives_up_the_records_of_a_bad_sector() {
+/// Returns a closed store with a bad sector in a segment, and the offsets of the messages that it
+/// touches.
+fn closed_with_bad_sector(segment: u64, sector: u64) -> (Subject, Vec<u64>) {
     let subject = Subject::new();
+    let path = subject.store.segments().unwrap().remove(segment as usize).path;
     subject.store.close().unwrap();
-    subject.spoil_sector(1);
-    let Machine { disk, clock, .. } = &subject.machine;
-    let mut check = Verification::on(disk.clone(), clock.clone(), ROOT, &options()).unwrap();
-    check.run().unwrap();
-    let plan = RepairPlan::of(&check).unwrap();
-    known_fault("repair-needs-a-drain", plan.unrepairable().is_empty());
+    let bad_sector = Some((path, sector * PAGE_BYTES));
+    let conditions = Conditions { bad_sector, bad_sector_moves: true, ..Conditions::default() };
+    subject.machine.disk.set_conditions(conditions);
+    let touched = subject.touched_by(Position::new(segment * SEGMENT_BYTES + sector * PAGE_BYTES));
+    (subject, touched)
+}
+
+/// Does what `spanlog repair --apply` does.
+fn repair(machine: &Machine) -> spanlog::Result<Verification> {
+    let mut rounds = 0..3;
+    loop {
+        let disk = machine.disk.clone();
+        let mut check = Verification::on(disk, machine.clock.clone(), ROOT, &options())?;
+        check.run()?;
+        let plan = RepairPlan::of(&check)?;
+        if plan.is_empty() || rounds.next().is_none() {
+            return Ok(check);
+        }
+        plan.apply()?;
+    }
+}
+
+/// Repairs a store, and checks that it lacks only the `touched` messages.
+fn check_repair(machine: &Machine, touched: &[u64]) {
+    let check = repair(machine).unwrap();
+    assert!(check.is_sound(), "{:?}", check.findings());
+    let store = machine.open(options());
+    let mut offsets = Vec::new();
+    let mut from = QueueOffset::ZERO;
+    while from < store.bounds(TOPIC, 0).unwrap().unwrap().max {
+        let batch = store.read(TOPIC, 0, from, ReadLimits::new()).unwrap();
+        offsets.extend(batch.iter().map(|one| one.decode_verified().unwrap().queue_offset().get()));
+        assert!(from < batch.next());
+        from = batch.next();
+    }
+    assert_eq!(offsets, Vec::from_iter((0..COUNT).filter(|offset| !touched.contains(offset))));
+    assert_eq!(damaged(&store), []);
+    assert_eq!(store.append(&Message::new(TOPIC, 0, b"")).unwrap().queue_offset.get(), COUNT);
+}
+
+#[test]
+fn a_repair_gives_up_only_the_records_of_a_bad_sector() {
+    for (segment, sector) in [(0, 0), (1, 0), (1, 1), (1, 7), (3, 0), (3, 1)] {
+        let (subject, touched) = closed_with_bad_sector(segment, sector);
+        check_repair(&subject.machine, &touched);
+    }
+}
+
+#[test]
+fn a_repair_passes_a_corrupt_record_and_a_bad_sector_in_one_segment() {
+    // The corrupt record is in the fifth sector.
+    for sector in [0, 3, 5, 7] {
+        let (subject, mut touched) = closed_with_bad_sector(1, sector);
+        subject.flip(100);
+        touched.push(20);
+        check_repair(&subject.machine, &touched);
+    }
+}
+
+#[test]
+fn the_repair_of_a_bad_sector_can_be_interrupted_anywhere() {
+    for nth in (1..).step_by(3) {
+        let (subject, touched) = closed_with_bad_sector(1, 1);
+        let disk = &subject.machine.disk;
+        disk.fail_from(nth);
+        drop(repair(&subject.machine));
+        if disk.fired().is_empty() {
+            break;
+        }
+        let mem = Arc::new(subject.machine.mem.crash(&mut || nth % 2 == 0));
+        let machine =
+            Machine { disk: Arc::new(FaultDisk::new(mem.clone())), mem, ..Machine::default() };
+        // The sector is in the old file, which has its name until it is set aside.
+        let old = machine.mem.read(&subject.path).unwrap();
+        if old.is_some_and(|bytes| bytes[PAGE_BYTES as usize + 100] != 0) {
+            let bad_sector = Some((subject.path.clone(), PAGE_BYTES));
+            let moving = Conditions { bad_sector_moves: true, ..Conditions::default() };
+            machine.disk.set_conditions(Conditions { bad_sector, ..moving });
+        }
+        check_repair(&machine, &touched);
+    }
 }
 
 #[test]

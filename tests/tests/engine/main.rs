@@ -5,6 +5,7 @@ mod active_disk;
 mod adversarial;
 mod backfill;
 mod backups;
+mod bad_queues;
 mod bridges;
 mod broker_stores;
 mod capacity;

@@ -1,4 +1,5 @@
-//! Indexes the messages before the logged checkpoint from which a new root has continued.
+//! Indexes the messages before the logged checkpoint from which a new root has continued, and
+//! those of queues that have lost their files.
 //!
 //! The newest segment comes first, because consumers need it first. A call that needs an older one
 //! takes the same steps itself, for a while (decision 114). Damaged ranges are *skipped*, and
@@ -254,15 +255,20 @@ fn end_backfill(engine: &Engine) -> Result<()> {
     }
     queues.raise_min(engine.log.start())?;
     backfill::set_end(queues, Position::ZERO);
-    log::info!("the new root has indexed all messages");
+    log::info!("all older messages are indexed");
     // The queues can now tell which messages these had.
     load_losses(engine).map(drop)
 }
 
+/// Returns the table that the writing process has saved last, if it is valid.
+pub(crate) fn read_offset_table(engine: &Engine) -> Result<Option<OffsetTable>> {
+    let bytes = engine.disk.read(&private_dir(&engine.root).join(OFFSET_TABLE))?;
+    Ok(OffsetTable::decode(&bytes.unwrap_or_default()))
+}
+
 /// Learns from the offset table how far the writing process has got.
 fn follow_writer(engine: &Engine) -> Result<()> {
-    let bytes = engine.disk.read(&private_dir(&engine.root).join(OFFSET_TABLE))?;
-    let table = OffsetTable::decode(&bytes.unwrap_or_default());
+    let table = read_offset_table(engine)?;
     let Some(table) = table.filter(|table| table.last.is_some()) else { return Ok(()) };
     for queue in engine.queues.all().iter().filter(|queue| awaits_backfill(queue)) {
         let name = (queue.topic().to_owned(), queue.id());

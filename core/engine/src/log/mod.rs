@@ -15,6 +15,7 @@
 //! | `ceilings.rs`, `seal.rs` | bounds for an end that may go missing; ending it on its return |
 //! | `read.rs`, `walk.rs` | reading |
 //! | `recover.rs`, `salvage.rs`, `fill.rs`, `gaps.rs` | finding the end; damaged and lost ranges |
+//! | `read_ahead.rs` | loading the next segments of a scan from other disks |
 //! | `damage.rs`, `examine.rs`, `sectors.rs` | the list of damaged ranges, and finding them |
 //! | `scrubbed.rs` | the progress of the scrub, which is saved with that list |
 //! | `copy.rs` | copying a segment to another directory, for all of the following |
@@ -42,6 +43,7 @@ mod healed;
 mod left_behind;
 mod prefix;
 mod read;
+mod read_ahead;
 mod recover;
 mod relocate;
 mod renew;

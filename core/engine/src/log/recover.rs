@@ -14,11 +14,13 @@ use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::report::path_text;
 use crate::base::watermark::Published;
+use crate::directory::Directories;
 use crate::disk::{Access, HEAD_BYTES, Map, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{
     RecordBuffer, Segment, SegmentList, increment_end, search_map, written_chunks,
 };
+use crate::log::read_ahead::ReadAhead;
 use crate::record::{Content, Damage, MessageView, PADDING_BYTES, POSITION};
 
 /// Bytes that are read at a time.
@@ -63,6 +65,7 @@ pub struct Scan {
     /// The end of the positions that are read from that file.
     mapped_end: Position,
     buffer: RecordBuffer,
+    ahead: ReadAhead,
     /// The position and the store time of the last record.
     last: Option<(Position, i64)>,
 }
@@ -79,8 +82,17 @@ impl Scan {
             mapped: None,
             mapped_end: Position::ZERO,
             buffer: RecordBuffer::default(),
+            ahead: ReadAhead::default(),
             last: None,
         }
+    }
+
+    /// Lets all disks read at once, for a scan of the whole log. That is written up to `flushed`.
+    #[must_use]
+    pub(crate) fn reading_ahead(self, directories: &Directories, flushed: Position) -> Self {
+        let devices = directories.all().iter().map(|row| (row.id, row.device)).collect();
+        let end = self.snapshot.last().map_or(flushed, |last| last.base().max(flushed));
+        Self { ahead: ReadAhead::new(devices, end), ..self }
     }
 
     /// Limits the scan to what readers may see, for a log that is being written.
@@ -232,8 +244,13 @@ impl Scan {
         self.mapped = None;
     }
 
-    /// Lets go of the segment that was read last, so that its deletion frees its space.
-    pub fn leave_segment(&mut self) {
+    /// Lets go of all segments, so that their deletion frees their space.
+    pub fn release(&mut self) {
+        self.leave_segment();
+        self.ahead = ReadAhead::default();
+    }
+
+    fn leave_segment(&mut self) {
         if let Some((segment, map)) = self.mapped.take() {
             drop(map);
             segment.unmap_if_read_only();
@@ -254,6 +271,7 @@ impl Scan {
         self.position = self.position.max(range.start);
         self.mapped_end = range.end;
         self.leave_segment();
+        self.ahead.enter(&self.snapshot, &segment);
         let map = segment.map()?;
         self.mapped = Some((Arc::clone(&segment), Arc::clone(&map)));
         self.buffer.loaded_end = 0;
@@ -264,6 +282,7 @@ impl Scan {
     fn make_resident(&mut self, map: &Map, from: u64) -> Result<()> {
         if from + PADDING_BYTES > self.buffer.loaded_end {
             let end = increment_end(from + PADDING_BYTES, map.len_bytes());
+            self.ahead.advance(self.position..self.position + (end - from));
             map.populate(from..end, Access::Read)?;
             self.buffer.loaded_end = end;
         }

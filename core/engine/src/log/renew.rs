@@ -1,8 +1,9 @@
-//! Replaces an unfinished segment that has bad sectors, before its log is opened (decision 127).
+//! Replaces a segment that has bad sectors, before its log is opened (decision 127).
 //!
-//! The log could neither flush such a file again nor append beside the sector, and there may be no
-//! other directory to continue in.
+//! The log could neither flush an unfinished one again nor append beside the sector, and there may
+//! be no other directory to continue in.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
@@ -25,25 +26,25 @@ pub(crate) enum KnownEnd {
     Unknown,
 }
 
-/// Replaces `segment` by a copy of its readable bytes if it has a bad sector at `flushed` or later,
-/// and sets the old file aside. Returns true if it did.
+/// Replaces `segment` by a copy of its readable bytes if it has a bad sector at `from` or later,
+/// and sets the old file aside. Returns the path of that, if it did.
 pub(crate) fn renew_segment(
     disk: &dyn Disk,
     directories: &Arc<Directories>,
     segment: &Arc<Segment>,
-    flushed: Position,
+    from: Position,
     end: KnownEnd,
-) -> Result<bool> {
+) -> Result<Option<PathBuf>> {
     let base = segment.base();
     let len = segment.len_bytes();
     let old = segment.open_as_it_is()?;
     let mut sectors = Sectors::new(directories, segment);
-    for chunk in written_chunks(old.as_ref(), flushed.since(base + 1))? {
+    for chunk in written_chunks(old.as_ref(), from.since(base + 1))? {
         sectors.read(chunk)?;
     }
     sectors.retry(0)?;
     if sectors.bad.is_empty() {
-        return Ok(false);
+        return Ok(None);
     }
     let dir = segment.path().parent().expect("a segment file is in a directory");
     let new = create_segment_file(disk, dir, len, used_bytes(old.as_ref())?, len)?;
@@ -62,7 +63,7 @@ pub(crate) fn renew_segment(
     let (_, found) = examiner.run(&(base..segment.end()), &mut |_| {})?;
     if examiner.bad_bytes() > sectors.bad_bytes() || sectors.bad_bytes() >= MAX_LOCATED_BYTES {
         // The disk fails as a whole.
-        return Ok(false);
+        return Ok(None);
     }
     for range in found {
         let bytes = range.positions.start - base..range.positions.end - base;
@@ -72,7 +73,7 @@ pub(crate) fn renew_segment(
         // A record that lacks bytes must pass neither for valid nor for a torn end.
         let head = match end {
             KnownEnd::Flushed => [0; HEAD_BYTES],
-            KnownEnd::Unknown if bytes.end == len => return Ok(false),
+            KnownEnd::Unknown if bytes.end == len => return Ok(None),
             KnownEnd::Unknown | KnownEnd::Later => SPOILED_HEAD,
         };
         new.write_at(bytes.start, &head[..HEAD_BYTES.min((bytes.end - bytes.start) as usize)])?;
@@ -85,5 +86,6 @@ pub(crate) fn renew_segment(
     let aside = set_aside(disk, &plain)?;
     log::warn!("replaced a segment that has bad sectors; its old file is {}", aside.display());
     disk.rename(&moving, &plain)?;
-    disk.sync_dir(dir).map(|()| true)
+    disk.sync_dir(dir)?;
+    Ok(Some(aside))
 }

@@ -132,7 +132,7 @@ impl Sectors {
 
     /// Returns true if the file has vanished or no sample of it can be read, although its directory
     /// works.
-    pub(super) fn is_dead(&self) -> bool {
+    pub(crate) fn is_dead(&self) -> bool {
         let Ok(bases) = list_bases(&self.directories, self.segment.directory()) else {
             return false;
         };

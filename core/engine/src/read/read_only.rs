@@ -24,6 +24,7 @@ use crate::directory::{
 };
 use crate::disk::{is_not_found, ok_unless_exhausted};
 use crate::engine::Engine;
+use crate::engine::backfill::read_offset_table;
 use crate::engine::background::{Next, Workers};
 use crate::engine::bridges::bridged_end;
 use crate::engine::deletions::load_deletions;
@@ -31,8 +32,7 @@ use crate::engine::expirations::load_expirations;
 use crate::engine::losses::{load_losses, losses_path, offline_gaps, read_losses};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentList, SegmentLocation};
-use crate::files::{ACKNOWLEDGED, OFFSET_TABLE, WATERMARKS, private_dir};
-use crate::index::checkpoint::OffsetTable;
+use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
 use crate::index::consume_queue::placeholders::adopt_files;
 use crate::index::consume_queue::{forget, shorten};
 use crate::log::{Scan, StopReason, read_acknowledged};
@@ -393,8 +393,7 @@ impl ReadOnlyView {
         if !seen.awaits_bridge {
             return Ok(());
         }
-        let bytes = engine.disk.read(&private_dir(&engine.root).join(OFFSET_TABLE))?;
-        let table = OffsetTable::decode(&bytes.unwrap_or_default());
+        let table = read_offset_table(engine)?;
         let Some(table) = table.filter(|table| table.last.is_some() && end <= table.position)
         else {
             return Ok(());
@@ -416,7 +415,7 @@ impl ReadOnlyView {
         engine.losses.count_change();
         seen.scan = Scan::new(segments, table.position);
         seen.awaits_bridge = false;
-        engine.queues.refresh(engine.log.start())
+        refresh_queues(engine)
     }
 
     /// Releases the files of moved segments if the writer has changed its directories: the disk of
@@ -725,7 +724,7 @@ impl ReadOnlyView {
         let engine = &self.engine;
         if start > engine.log.start() {
             engine.log.remove_before(start);
-            engine.queues.refresh(engine.log.start())?;
+            refresh_queues(engine)?;
         }
         Ok(())
     }
@@ -786,4 +785,13 @@ fn stamp(engine: &Engine, path: &Path) -> Result<Option<(u64, u64)>> {
 
 fn end_of(view: &MessageView<'_>) -> Position {
     view.position() + u64::from(view.size())
+}
+
+/// Follows the start of the log in all queues.
+fn refresh_queues(engine: &Engine) -> Result<()> {
+    engine.queues.refresh(engine.log.start(), &|| {
+        // During a backfill, a minimum offset is not that of the first message.
+        let table = read_offset_table(engine)?.filter(|table| table.backfill.is_none());
+        Ok(table.map(|table| table.queues).unwrap_or_default())
+    })
 }

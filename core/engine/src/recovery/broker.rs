@@ -22,7 +22,7 @@ use crate::record::Content;
 const MIN_SEGMENTS: usize = 3;
 
 /// A log of up to this many segments is read completely, which checks all of it.
-const SHORT_LOG_SEGMENTS: usize = 10;
+pub(super) const SHORT_LOG_SEGMENTS: usize = 10;
 
 /// After a crash, a broker does not trust the records of this time before its checkpoint.
 const MARGIN_MS: i64 = 3000;

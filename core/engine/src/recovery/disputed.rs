@@ -1,8 +1,7 @@
 //! Has the indexes decide about the segment files that the saved state cannot place: those that a
 //! cut hides, and two with different records for one position (decision 125).
 
-use std::sync::Arc;
-
+use super::keys::key_storage;
 use super::survey::Survey;
 use crate::base::offsets::Position;
 use crate::disk::Access;
@@ -10,7 +9,7 @@ use crate::engine::cuts::KnownLog;
 use crate::error::Result;
 use crate::files::segment::{SegmentList, SegmentLocation};
 use crate::index::checkpoint::decode_catalogue;
-use crate::index::key_index::{KeyIndex, KeyIndexStorage};
+use crate::index::key_index::KeyIndex;
 use crate::index::membership::{Indexes, Membership};
 use crate::log::{Scan, written_after};
 
@@ -50,13 +49,7 @@ impl Survey {
 fn durable_keys(survey: &Survey) -> Result<KeyIndex> {
     let saved = survey.disk.read(&survey.catalogue_path())?;
     let catalogue = saved.as_deref().and_then(decode_catalogue);
-    let storage = KeyIndexStorage {
-        disk: Arc::clone(&survey.disk),
-        budget: Arc::clone(&survey.budget),
-        dir: survey.keys_dir(),
-        shape: survey.shape(catalogue.as_ref())?,
-        access: Access::Read,
-    };
+    let storage = key_storage(survey, catalogue.as_ref(), Access::Read)?;
     if !survey.options.key_index {
         return Ok(KeyIndex::none(storage));
     }

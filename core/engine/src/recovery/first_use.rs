@@ -13,23 +13,26 @@ use crate::options::OnDamage;
 use crate::recovery::survey::Survey;
 
 impl Survey {
-    /// Returns true if the files of the queues in `table` need not be opened now: there are many,
-    /// and neither another program nor the loss of segments has made the table outdated.
+    /// Returns true if the files of the queues in `table` need not be opened now.
     pub(super) fn can_defer_queues(&self, table: &OffsetTable) -> bool {
-        let Some((_, last_ms)) = table.last else { return false };
-        let is_latest = last_ms == self.rocketmq.log_time_ms;
-        let is_complete =
-            !self.partial && self.lost.iter().all(|lost| lost.end <= table.start.get());
-        table.queues.len() > self.queues.few()
-            && table.backfill.is_none()
-            && is_latest
-            && is_complete
-            // Such records had entries without ever being durable.
-            && self.directories.registry().torn.is_empty()
-            && table.start >= self.first_base()
-            && self.watermarks.is_some()
-            && self.options.on_damage != OnDamage::Truncate
+        table.queues.len() > self.queues.few() && is_current(self, table)
     }
+}
+
+/// Returns true if neither another program nor the loss of segments has made `table` outdated.
+pub(super) fn is_current(survey: &Survey, table: &OffsetTable) -> bool {
+    let Some((_, last_ms)) = table.last else { return false };
+    let is_latest = last_ms == survey.rocketmq.log_time_ms;
+    let is_complete =
+        !survey.partial && survey.lost.iter().all(|lost| lost.end <= table.start.get());
+    table.backfill.is_none()
+        && is_latest
+        && is_complete
+        // Such records had entries without ever being durable.
+        && survey.directories.registry().torn.is_empty()
+        && table.start >= survey.first_base()
+        && survey.watermarks.is_some()
+        && survey.options.on_damage != OnDamage::Truncate
 }
 
 impl Opener for Engine {
@@ -39,13 +42,22 @@ impl Opener for Engine {
         let start = self.log.start();
         self.queues.open_queue(&queue, start, &self.clock, &|visit| {
             let end = self.indexed();
-            for error in self.log.walk(start..end, visit)? {
-                match error.kind() {
-                    ErrorKind::Gone => {}
-                    ErrorKind::Corrupt if self.options.on_damage == OnDamage::Skip => {}
-                    ErrorKind::Corrupt if is_given_up(&self.log, &error)? => {}
-                    _ => return Err(error),
+            let len = self.options.segment_size;
+            let mut rest = start..end;
+            let mut is_complete = false;
+            while !is_complete && !rest.is_empty() {
+                let base = start.max(Position::new((rest.end.get() - 1) / len * len));
+                let skipped =
+                    self.log.walk(base..rest.end, &mut |view| is_complete = visit(view))?;
+                for error in skipped {
+                    match error.kind() {
+                        ErrorKind::Gone => {}
+                        ErrorKind::Corrupt if self.options.on_damage == OnDamage::Skip => {}
+                        ErrorKind::Corrupt if is_given_up(&self.log, &error)? => {}
+                        _ => return Err(error),
+                    }
                 }
+                rest.end = base;
             }
             Ok(self.log.start()..end)
         })

@@ -20,13 +20,7 @@ impl Survey {
         let path = self.catalogue_path();
         let found = self.disk.read(&path)?;
         let catalogue = found.as_deref().and_then(decode_catalogue);
-        let storage = KeyIndexStorage {
-            disk: Arc::clone(&self.disk),
-            budget: Arc::clone(&self.budget),
-            dir: self.keys_dir(),
-            shape: self.shape(catalogue.as_ref())?,
-            access,
-        };
+        let storage = key_storage(self, catalogue.as_ref(), access)?;
         if !self.options.key_index {
             if found.is_some() && access == Access::Write {
                 // Retention deletes the files that it lists.
@@ -86,6 +80,20 @@ impl Survey {
         };
         Ok(shape_or(&self.options, shape))
     }
+}
+
+pub(super) fn key_storage(
+    survey: &Survey,
+    catalogue: Option<&Catalogue>,
+    access: Access,
+) -> Result<KeyIndexStorage> {
+    Ok(KeyIndexStorage {
+        disk: Arc::clone(&survey.disk),
+        budget: Arc::clone(&survey.budget),
+        dir: survey.keys_dir(),
+        shape: survey.shape(catalogue)?,
+        access,
+    })
 }
 
 /// Returns `other` with the values that the options set.

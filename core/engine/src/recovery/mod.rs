@@ -5,6 +5,7 @@
 //! stopped at a torn tail or at corruption. Records are changed only after that, so a failed open
 //! changes none.
 
+mod bad_queues;
 mod bridge;
 mod broker;
 mod disputed;
@@ -16,11 +17,13 @@ mod new_root;
 mod offsets;
 mod open;
 mod prefixes;
+mod renewal;
 mod rewind;
 mod scan;
 mod survey;
 
 pub use open::{Opened, open, open_with_gaps, unique_ids};
+pub use renewal::{can_renew, renew};
 pub use rewind::Rewind;
-pub use scan::{Recovery, pass_bad_sector};
+pub use scan::{Recovery, pass_bad_sector, scan_from};
 pub use survey::{Gaps, Survey, condemn_log, find_root};

@@ -13,6 +13,7 @@ use super::broker::adopt_queues;
 use super::gaps::{allow_gaps, end_at_unknown_gap, index_until_gap, settle_end};
 use super::new_root::restore_checkpoint;
 use super::offsets::former_starts;
+use super::renewal::renew_unfinished;
 use super::survey::{Gaps, fetches_gaps, is_new_root, may_continue_partly, why_all_are_needed};
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
@@ -44,9 +45,8 @@ use crate::index::indexer::Indexer;
 use crate::index::key_index::KeyIndex;
 use crate::index::missing::Losses;
 use crate::log::{
-    DamageCause, DamagedRange, KnownEnd, Log, LogState, Recovered, Scan, Status, Stuck,
-    WatermarksFile, WritePath, decode_damage, renew_segment, resize, salvage,
-    truncate_where_possible,
+    DamageCause, DamagedRange, Log, LogState, Recovered, Status, Stuck, WatermarksFile, WritePath,
+    decode_damage, resize, salvage, truncate_where_possible,
 };
 use crate::options::{Durability, OnDamage, Options};
 use crate::read::retry_reading;
@@ -55,7 +55,7 @@ use crate::recovery::bridge::Bridge;
 use crate::recovery::new_root::restore_root;
 use crate::recovery::prefixes::{complete_prefixes, flush_completed, replace_last_segment};
 use crate::recovery::rewind::Rewind;
-use crate::recovery::scan::Recovery;
+use crate::recovery::scan::{Recovery, scan_from};
 use crate::recovery::survey::{Survey, find_root, read_watermarks};
 
 /// A store that was opened and recovered. No background step runs yet.
@@ -287,36 +287,6 @@ fn extend_short_files(survey: &Survey) -> Result<bool> {
     Ok(has_changed)
 }
 
-/// Likewise for bad sectors in the segments that still have to be written or flushed.
-fn renew_unfinished(survey: &Survey) -> bool {
-    let Survey { disk, directories, options, snapshot, .. } = survey;
-    let Some(saved) = &survey.watermarks else { return false };
-    if options.read_only || options.on_damage != OnDamage::Skip || survey.acknowledged.is_some() {
-        return false;
-    }
-    let mut has_changed = false;
-    for segment in snapshot.segments().iter().filter(|segment| saved.flushed < segment.end()) {
-        let is_leaving = is_moving(segment.path())
-            || saved.has_failed(segment.directory(), segment.base())
-            || snapshot.prefix_at(segment.base()).is_some();
-        if is_leaving || !directories.drives().is_writable(segment.directory()) {
-            continue;
-        }
-        let end = match (survey.clean_end(), snapshot.from(segment.end())) {
-            (Some(_), _) => KnownEnd::Flushed,
-            (None, Some(_)) => KnownEnd::Later,
-            (None, None) => KnownEnd::Unknown,
-        };
-        let renewed = renew_segment(disk.as_ref(), directories, segment, saved.flushed, end);
-        // The store may open nevertheless, and the copy may have its name already.
-        has_changed |= renewed.unwrap_or_else(|error| {
-            log::warn!("cannot rid {} of bad sectors: {error}", segment.path().display());
-            true
-        });
-    }
-    has_changed
-}
-
 impl Survey {
     /// Surveys the store at `root`, and checks that its files are valid and complete.
     fn checked(
@@ -419,7 +389,7 @@ impl Survey {
         if fetches_gaps(&self) {
             acknowledged = Some(index_until_gap(&mut self, from));
         }
-        let mut scan = Scan::new(self.snapshot.clone(), from);
+        let mut scan = scan_from(&self, from);
         let mut report = Recovery::default();
         let mut last = match &self.offset_table {
             Some(table) if is_restored => table.last,

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::bad_queues::restore_without_bad_queues;
 use super::new_root::may_be_unflushed;
 use super::survey::{fetches_gaps, is_new_root};
 use crate::base::offsets::Position;
@@ -14,7 +15,7 @@ use crate::disk::is_device_error;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::RecordBuffer;
 use crate::index::checkpoint::OffsetTable;
-use crate::index::consume_queue::needs_rebuild;
+use crate::index::consume_queue::{Unopened, needs_rebuild};
 use crate::log::{
     Damaged, Passage, Scan, Sectors, StopReason, is_spoiled, lacks_only_head, may_lack_write,
     read_until_invalid,
@@ -60,33 +61,44 @@ pub struct Recovery {
     pub ignored: Vec<PathBuf>,
 }
 
+/// Returns a scan of the log that begins at `from`, and uses all disks at once.
+#[must_use]
+pub fn scan_from(survey: &Survey, from: Position) -> Scan {
+    Scan::new(survey.snapshot.clone(), from).reading_ahead(&survey.directories, survey.flushed())
+}
+
 impl Survey {
     /// Restores the queues from the offset table. Returns the position from which to read the log,
     /// or `None` if the table does not match the files.
-    pub(crate) fn restore_queues(&self) -> Result<Option<Position>> {
+    pub(crate) fn restore_queues(&mut self) -> Result<Option<Position>> {
         let Some(offset_table) = &self.offset_table else { return Ok(None) };
         match self.fits(offset_table) {
             Ok(true) => {}
             Err(error) if !may_skip(self, &error) => return Err(error),
             Ok(false) | Err(_) => return Ok(None),
         }
+        let position = offset_table.position;
+        let times = offset_table.times.saved();
         let defers = self.can_defer_queues(offset_table);
-        match self.queues.resume(&offset_table.queues, self.first_base(), defers) {
+        let unopened = if defers { Unopened::Most } else { Unopened::None };
+        match self.queues.resume(&offset_table.queues, self.first_base(), unopened) {
             Err(error) if needs_rebuild(&error) && self.is_overtaken() => {
                 let text = "the writing process has deleted files while the store was being opened";
                 return Err(Error::new(ErrorKind::Gone, text).at(&self.root));
             }
             Err(error) if needs_rebuild(&error) => {
-                log::warn!("rebuilding the consume queues: {error}");
-                return Ok(None);
+                if !restore_without_bad_queues(self)? {
+                    log::warn!("rebuilding the consume queues: {error}");
+                    return Ok(None);
+                }
             }
             other => other?,
         }
-        if !defers {
+        if !self.queues.is_deferred() {
             self.queues.resume_unlisted()?;
         }
-        *self.queues.times() = offset_table.times.saved();
-        Ok(Some(offset_table.position))
+        *self.queues.times() = times;
+        Ok(Some(position))
     }
 
     /// Returns true if the last record in the offset table still ends where the table says. Another

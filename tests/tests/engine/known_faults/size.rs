@@ -12,7 +12,7 @@ use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::sleeping::spawn_sleeping;
-use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, numbers, open, options};
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open, options};
 
 /// The third value does not fit into the first half of the journal, so the whole state is written
 /// into the second one.
@@ -84,35 +84,6 @@ fn the_first_deletion_opens_only_the_queues_of_deleted_messages() {
     let opened = disk.count(Operation::Open) - before;
     assert_eq!(store.bounds("first", 0).unwrap().unwrap().min.get(), 4);
     known_fault("first-deletion-opens-every-queue", opened < u64::from(QUEUES / 2));
-}
-
-/// Only the log shows the reader that the queue is empty.
-#[test]
-fn a_reader_does_not_read_the_log_for_a_queue_that_has_lost_its_files() {
-    let mem = Arc::new(MemDisk::new());
-    let store = open(&mem, options()).unwrap();
-    append(&store, 0..30);
-    let end = store.append(&Message::new("brief", 0, b"one")).unwrap().end;
-    append(&store, 30..1200);
-    store.run(Task::Checkpoint).unwrap();
-    let disk = Arc::new(FaultDisk::new(mem));
-    let reader = open(&disk, bare_options().read_only(true).max_maps(8)).unwrap();
-    // This releases the mapping of the other queue.
-    let read_all = || assert!(numbers(&reader, 0).unwrap().len() > 300);
-    read_all();
-    let count_mappings = || {
-        let before = disk.count(Operation::Map);
-        reader.refresh().unwrap();
-        reader.queues().unwrap();
-        disk.count(Operation::Map) - before
-    };
-    assert!(store.trim(end).unwrap().get() > 0);
-    assert!(count_mappings() < 20, "another deletion is cheap");
-    read_all();
-    store.delete_topic("brief", false).unwrap();
-    store.trim(end + 4096).unwrap();
-    assert!(store.segments().unwrap().len() > 40);
-    known_fault("released-queue-slows-a-reader", count_mappings() < 20);
 }
 
 #[test]

@@ -574,6 +574,12 @@ pub(super) fn close_files(queue: &ConsumeQueue) {
     queue.files.forget();
 }
 
+/// Raises the minimum offset of a read-only queue to `min`, that of the writing process.
+pub(super) fn pass_deleted(queue: &ConsumeQueue, min: QueueOffset) {
+    let min = min.get().min(queue.max.load(Ordering::Acquire));
+    queue.min.fetch_max(min, Ordering::AcqRel);
+}
+
 fn has_files(queue: &ConsumeQueue) -> bool {
     queue.files.covered().1 > 0
 }

@@ -17,7 +17,7 @@ use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::index::consume_queue::files::{EntryFiles, Opener, QueueStorage};
 use crate::index::consume_queue::gap_limit::{GapLimit, MAX_OFFSET};
 use crate::index::consume_queue::queue::{
-    Bounds, ConsumeQueue, close_files, is_forgotten, takes_space,
+    Bounds, ConsumeQueue, close_files, is_forgotten, pass_deleted, takes_space,
 };
 use crate::index::consume_queue::table::{QueueRef, QueueTable};
 use crate::index::consume_queue::times::Times;
@@ -67,6 +67,16 @@ pub struct Queues {
     pub(super) has_lost_file: AtomicBool,
     /// A queue may hide messages that have expired by the retention of their topic.
     pub(super) has_expired: AtomicBool,
+}
+
+/// The queues whose files are only opened on first use. Their minimum offsets must be those for the
+/// start of the log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Unopened<'a> {
+    None,
+    /// All but a sample.
+    Most,
+    Listed(&'a BTreeSet<(String, u32)>),
 }
 
 /// The queues whose new entries still need work, by the kind of work.
@@ -345,9 +355,6 @@ impl Queues {
     /// Opens the queues with these offsets. Requires: their entries were durable. Cleaning may
     /// have deleted those below `start`, the start of the log, since.
     ///
-    /// With `defers`, the files of most queues are opened on first use. This requires that the
-    /// minimum offsets are those for `start`.
-    ///
     /// # Errors
     /// An error for which [`needs_rebuild`] is true if the files of a queue do not contain its
     /// entries or are inaccessible. No queue is open then.
@@ -355,24 +362,28 @@ impl Queues {
         &self,
         known: &BTreeMap<(String, u32), Bounds>,
         start: Position,
-        defers: bool,
+        later: Unopened<'_>,
     ) -> Result<()> {
-        let stride = if defers { known.len().div_ceil(SAMPLED_QUEUES) } else { 1 };
-        let mut opened = Vec::new();
-        for ((topic, id), bounds) in known.iter().step_by(stride) {
-            self.claim(topic)?;
-            let queue = unopened(self, topic, *id, *bounds);
-            queue.open_files(start)?;
-            opened.push(queue);
+        let stride = known.len().div_ceil(SAMPLED_QUEUES);
+        let mut queues = Vec::new();
+        for (at, (name, bounds)) in known.iter().enumerate() {
+            let mut queue = unopened(self, &name.0, name.1, *bounds);
+            let (is_opened, has_current_min) = match later {
+                Unopened::None => (true, false),
+                Unopened::Most => (at % stride == 0, true),
+                Unopened::Listed(names) => (!names.contains(name), names.contains(name)),
+            };
+            if is_opened {
+                self.claim(&name.0)?;
+                queue.open_files(start)?;
+            }
+            queue.min_until = AtomicU64::new(if has_current_min { start.get() + 1 } else { 0 });
+            queues.push(queue);
         }
-        let mut opened = opened.into_iter();
-        for (at, ((topic, id), bounds)) in known.iter().enumerate() {
-            let queue = if at % stride == 0 { opened.next() } else { None };
-            let mut queue = queue.unwrap_or_else(|| unopened(self, topic, *id, *bounds));
-            queue.min_until = AtomicU64::new(if defers { start.get() + 1 } else { 0 });
+        for queue in queues {
             self.table.insert(queue);
         }
-        self.is_deferred.store(defers, Ordering::Release);
+        self.is_deferred.store(matches!(later, Unopened::Most), Ordering::Release);
         Ok(())
     }
 
@@ -475,21 +486,34 @@ impl Queues {
     }
 
     /// Raises the minimum offsets after the writer has moved the start of the log, and closes files
-    /// that it has deleted. Used by read-only stores.
-    pub(crate) fn refresh(&self, start: Position) -> Result<()> {
+    /// that it has deleted. Used by read-only stores. `saved` reads the bounds of the offset table.
+    pub(crate) fn refresh(
+        &self,
+        start: Position,
+        saved: &dyn Fn() -> Result<BTreeMap<(String, u32), Bounds>>,
+    ) -> Result<()> {
         // A rebuild may have failed only because the writer had deleted a segment.
         *self.opening.lock() = None;
         let mut closed = Vec::new();
         for queue in self.all() {
             match queue.refresh(start) {
-                // The writer deletes all files of an empty queue. Only the log can show that it is
-                // empty, and one walk rebuilds all queues that are closed by then.
                 Err(error) if error.kind() == ErrorKind::Offline => {
                     let _opening = self.opening.lock();
                     close_files(&queue);
                     closed.push(queue);
                 }
                 outcome => outcome?,
+            }
+        }
+        if closed.is_empty() {
+            return Ok(());
+        }
+        // The writer deletes all files of a queue once its table shows that it is empty. If it has
+        // forgotten the queue since, one walk over the log rebuilds all that are still closed.
+        let saved = saved()?;
+        for queue in &closed {
+            if let Some(bounds) = saved.get(&(queue.topic().to_owned(), queue.id())) {
+                pass_deleted(queue, bounds.min);
             }
         }
         closed.iter().try_for_each(|queue| queue.refresh(start))
@@ -647,8 +671,24 @@ fn each_bounds(
     BTreeMap::from_iter(rows)
 }
 
+/// Returns the `known` queues whose files are missing or corrupt, in a log that begins at `start`.
+pub(crate) fn find_corrupt(
+    queues: &Queues,
+    known: &BTreeMap<(String, u32), Bounds>,
+    start: Position,
+) -> Result<BTreeSet<(String, u32)>> {
+    let mut corrupt = BTreeSet::new();
+    for (name, bounds) in known {
+        match unopened(queues, &name.0, name.1, *bounds).open_files(start) {
+            Err(error) if error.kind() == ErrorKind::Corrupt => drop(corrupt.insert(name.clone())),
+            outcome => outcome?,
+        }
+    }
+    Ok(corrupt)
+}
+
 /// Deletes the files of a queue that cannot be used.
-fn discard(queues: &Queues, topic: &str, id: u32) -> Result<()> {
+pub(crate) fn discard_files(queues: &Queues, topic: &str, id: u32) -> Result<()> {
     if queues.storage.access == Access::Read {
         return Ok(());
     }
@@ -667,7 +707,7 @@ fn open_found(
             Ok(files) => drop(queues.table.insert(make(&topic, id, files)?)),
             Err(error) if needs_rebuild(&error) => {
                 log::log!(queues.storage.rebuild_level(), "rebuilding the queue: {error}");
-                match discard(queues, &topic, id) {
+                match discard_files(queues, &topic, id) {
                     // Its entries stay in memory, as after any failed write.
                     Err(error) if is_inaccessible(&error) => log::debug!("{error}"),
                     outcome => outcome?,

@@ -103,7 +103,7 @@ fn files(disk: &MemDisk) -> Vec<u64> {
 fn resumed(disk: &Arc<MemDisk>, min: u64, max: u64) -> Result<Queues> {
     let queues = queues(disk);
     let bounds = Bounds { min: QueueOffset::new(min), max: QueueOffset::new(max) };
-    queues.resume(&[(("T".to_owned(), 0), bounds)].into(), Position::ZERO, false)?;
+    queues.resume(&[(("T".to_owned(), 0), bounds)].into(), Position::ZERO, Unopened::None)?;
     Ok(queues)
 }
 
@@ -414,7 +414,7 @@ fn failed_resume_opens_no_queue() {
     let known = |id, max| {
         (("T".to_owned(), id), Bounds { min: QueueOffset::ZERO, max: QueueOffset::new(max) })
     };
-    let outcome = queues.resume(&[known(0, 3), known(1, 7)].into(), Position::ZERO, false);
+    let outcome = queues.resume(&[known(0, 3), known(1, 7)].into(), Position::ZERO, Unopened::None);
     assert_eq!((kind(outcome), queues.count()), (Some(ErrorKind::Corrupt), 0));
 }
 
@@ -493,7 +493,7 @@ fn read_only_store_writes_nothing() {
     disk.set_read_only(Path::new("/"), true);
     let reader = Queues::new(Path::new("/cq"), storage(&disk, Access::Read));
     let bounds = Bounds { min: QueueOffset::ZERO, max: QueueOffset::new(7) };
-    reader.resume(&[(("T".to_owned(), 0), bounds)].into(), Position::ZERO, false).unwrap();
+    reader.resume(&[(("T".to_owned(), 0), bounds)].into(), Position::ZERO, Unopened::None).unwrap();
     apply(&reader, 7..20);
     check(&reader, 0, 20);
     let after: Vec<_> = (0..2).map(|number| disk.read(&file(number)).unwrap()).collect();

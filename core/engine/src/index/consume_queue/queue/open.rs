@@ -1,7 +1,7 @@
 //! Opens the files of a queue on first use, and rebuilds its entries if they are bad. Recovery
-//! leaves this for later if a store has many queues.
+//! leaves this for later if a store has many queues, or is read-only and has a long log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,8 +12,9 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, GapLimit, IndexEntry, Queues, needs_rebuild};
 use crate::record::MessageView;
 
-/// Calls its argument for each record of the log, and returns the range of the log after that.
-type Walk<'a> = &'a dyn Fn(&mut dyn FnMut(&MessageView<'_>)) -> Result<Range<Position>>;
+/// Calls its argument for the records of each segment, the newest segment first, until that returns
+/// true for the last record of one. Returns the range of the log after that.
+type Walk<'a> = &'a dyn Fn(&mut dyn FnMut(&MessageView<'_>) -> bool) -> Result<Range<Position>>;
 
 /// Time after a failed rebuild in which the log is not read for another one, in milliseconds.
 const REBUILD_PAUSE_MS: u64 = 60_000;
@@ -168,6 +169,10 @@ impl Queues {
     fn rebuild(&self, queues: &[Arc<ConsumeQueue>], walk: Walk<'_>) -> Result<()> {
         let mut found: BTreeMap<_, _> =
             queues.iter().map(|queue| (queue.number, BTreeMap::new())).collect();
+        let mut incomplete = BTreeSet::new();
+        for queue in queues.iter().filter(|queue| !queue.needs_no_files()) {
+            incomplete.insert(queue.number);
+        }
         let log = walk(&mut |view| {
             if view.has_index_entry()
                 && let Some(queue) = self.find(view.topic(), view.queue())
@@ -175,7 +180,11 @@ impl Queues {
             {
                 let entry = IndexEntry::of(view, &self.delay_levels);
                 entries.entry(view.queue_offset().get()).or_insert(entry);
+                if view.queue_offset() <= queue.entry_bounds().min {
+                    incomplete.remove(&queue.number);
+                }
             }
+            incomplete.is_empty()
         })?;
         let mut outcome = Ok(());
         for queue in queues {

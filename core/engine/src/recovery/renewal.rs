@@ -1,0 +1,65 @@
+//! Gives segments with bad sectors new files while no log is open: before an opening, and in a
+//! repair. The records that lack bytes are corrupt afterwards.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::survey::Survey;
+use crate::base::offsets::Position;
+use crate::error::Result;
+use crate::files::segment::Segment;
+use crate::files::segment::name::is_moving;
+use crate::log::{KnownEnd, Sectors, renew_segment};
+use crate::options::OnDamage;
+
+/// Renews the segments that still have to be written or flushed, if the operator accepts to skip
+/// damage. Returns true if files have changed.
+pub(super) fn renew_unfinished(survey: &Survey) -> bool {
+    let Survey { directories, options, snapshot, .. } = survey;
+    let Some(saved) = &survey.watermarks else { return false };
+    if options.read_only || options.on_damage != OnDamage::Skip || survey.acknowledged.is_some() {
+        return false;
+    }
+    let mut has_changed = false;
+    for segment in snapshot.segments().iter().filter(|segment| saved.flushed < segment.end()) {
+        if is_leaving(survey, segment) || !directories.drives().is_writable(segment.directory()) {
+            continue;
+        }
+        match renew(survey, segment, saved.flushed) {
+            Ok(old) => has_changed |= old.is_some(),
+            Err(error) => {
+                // The store may open nevertheless, and the copy may have its name already.
+                log::warn!("cannot rid {} of bad sectors: {error}", segment.path().display());
+                has_changed = true;
+            }
+        }
+    }
+    has_changed
+}
+
+/// Returns true if a repair may [`renew`] a segment. A file that cannot be read at all is lost like
+/// one on a dead disk.
+#[must_use]
+pub fn can_renew(survey: &Survey, segment: &Arc<Segment>) -> bool {
+    !is_leaving(survey, segment) && !Sectors::new(&survey.directories, segment).is_dead()
+}
+
+/// Replaces a segment by a copy of its readable bytes if it has a bad sector at `from` or later.
+/// Returns the path at which it has set the old file aside. Requires: the store is locked.
+pub fn renew(survey: &Survey, segment: &Arc<Segment>, from: Position) -> Result<Option<PathBuf>> {
+    let end = match survey.clean_end() {
+        _ if segment.end() <= survey.flushed() => KnownEnd::Later,
+        Some(_) => KnownEnd::Flushed,
+        None if survey.snapshot.from(segment.end()).is_some() => KnownEnd::Later,
+        None => KnownEnd::Unknown,
+    };
+    renew_segment(survey.disk.as_ref(), &survey.directories, segment, from, end)
+}
+
+/// Returns true if a move or a failover of the segment is not complete.
+fn is_leaving(survey: &Survey, segment: &Segment) -> bool {
+    let saved = survey.watermarks.as_ref();
+    is_moving(segment.path())
+        || saved.is_some_and(|saved| saved.has_failed(segment.directory(), segment.base()))
+        || survey.snapshot.prefix_at(segment.base()).is_some()
+}

@@ -12,7 +12,7 @@ needs() {
         docs) echo git micromamba ;;
         install) echo protoc ;;
         pack) echo node ;;
-        bench) echo file-systems git java node python strace valgrind xfs ;;
+        bench) echo file-systems git java node python rocksdb strace valgrind xfs ;;
         bench-brokers) echo cjson java libcrypto node-20 pkg-config protoc python redis ;;
         stress) needs test chaos kernel interop c-system ;;
 
@@ -98,6 +98,7 @@ describe() {
     python) row install 'python3 python3-venv' 'has_version python3 3.11 && python3 -c "import ensurepip"' ;;
     rdkafka) row install librdkafka-dev 'has_header librdkafka/rdkafka.h' ;;
     redis) row install redis-tools 'have redis-check-rdb' ;;
+    rocksdb) row install librocksdb-dev 'has_header rocksdb/c.h' ;;
     rsync) row either rsync 'rsync --version' ;;
     strace) row install strace 'have strace' ;;
     systemd) row install systemd 'have systemd-analyze' ;;

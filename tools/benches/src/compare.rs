@@ -51,6 +51,7 @@ const ROCKETMQ: Contender = contender(Java, "rocketmq", "RocketMQ store");
 const CHRONICLE: Contender = contender(Java, "chronicle", "Chronicle Queue");
 const LMDB: Contender = contender(Peers, "lmdb", "LMDB, 1,000 per transaction");
 const LMDB_EACH: Contender = contender(Peers, "lmdb-each", "LMDB, one per transaction");
+const ROCKSDB: Contender = contender(Peers, "rocksdb-threads-1", "RocksDB, one per call");
 const SQLITE: Contender = contender(Peers, "sqlite", "SQLite, 1,000 per transaction");
 
 /// Measures bursts of appends with bodies of `len` bytes.
@@ -61,7 +62,7 @@ pub fn appends(dir: &Path, len: u64) -> Outcome<()> {
     } else {
         contenders.push(QUEUE);
     }
-    contenders.extend([ROCKETMQ, CHRONICLE, LMDB, LMDB_EACH, SQLITE]);
+    contenders.extend([ROCKETMQ, CHRONICLE, LMDB, LMDB_EACH, ROCKSDB, SQLITE]);
     let mut runners = runners(dir, &contenders, len, QUEUES)?;
     let rates = bursts(&mut runners)?;
     publish_millions(&runners, &format!("append {}", bytes(len)), &rates);
@@ -72,7 +73,8 @@ pub fn appends(dir: &Path, len: u64) -> Outcome<()> {
 pub fn sustained(dir: &Path, len: u64) -> Outcome<()> {
     let store = Contender { store: "store-default", ..STORE };
     let queue = Contender { store: "queue-default", ..QUEUE };
-    let mut runners = runners(dir, &[store, queue, ROCKETMQ, CHRONICLE, LMDB], len, QUEUES)?;
+    let contenders = [store, queue, ROCKETMQ, CHRONICLE, LMDB, ROCKSDB];
+    let mut runners = runners(dir, &contenders, len, QUEUES)?;
     let mut rates = Vec::new();
     for runner in &mut runners {
         warm_memory()?;
@@ -87,11 +89,34 @@ pub fn sustained(dir: &Path, len: u64) -> Outcome<()> {
     Ok(())
 }
 
-/// Measures reads of one queue.
-pub fn reads(dir: &Path) -> Outcome<()> {
-    let mut runners = runners(dir, &[STORE, QUEUE, ROCKETMQ, CHRONICLE, LMDB, SQLITE], 1024, 1)?;
+/// Measures reads of one queue with bodies of `len` bytes.
+pub fn reads(dir: &Path, len: u64) -> Outcome<()> {
+    let contenders = [STORE, QUEUE, ROCKETMQ, CHRONICLE, LMDB, ROCKSDB, SQLITE];
+    let mut runners = runners(dir, &contenders, len, 1)?;
     let rates = repeated_reads(dir, &mut runners)?;
-    publish_millions(&runners, "read 1 KiB", &rates);
+    publish_millions(&runners, &format!("read {}", bytes(len)), &rates);
+    Ok(())
+}
+
+/// Measures several threads that append to one store with default options.
+pub fn threads(dir: &Path) -> Outcome<()> {
+    let cases = [
+        ("1 thread, 128 B", 128, "store-threads-1", "rocksdb-threads-1"),
+        ("2 threads, 128 B", 128, "store-threads-2", "rocksdb-threads-2"),
+        ("8 threads, 128 B", 128, "store-threads-8", "rocksdb-threads-8"),
+        ("32 threads, 128 B", 128, "store-threads-32", "rocksdb-threads-32"),
+        ("1 thread, durable, 1 KiB", 1024, "store-durable-1", "rocksdb-durable-1"),
+        ("8 threads, durable, 1 KiB", 1024, "store-durable-8", "rocksdb-durable-8"),
+        ("32 threads, durable, 1 KiB", 1024, "store-durable-32", "rocksdb-durable-32"),
+    ];
+    for &(row, len, store, peer) in &cases[..size(cases.len(), 2)] {
+        let pair = [contender(Spanlog, store, "spanlog"), contender(Peers, peer, "RocksDB")];
+        let mut runners = runners(dir, &pair, len, QUEUES)?;
+        let rates = bursts(&mut runners)?;
+        for (runner, rate) in runners.iter().zip(rates) {
+            publish(row, runner.contender.label, rate);
+        }
+    }
     Ok(())
 }
 

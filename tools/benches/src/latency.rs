@@ -1,9 +1,9 @@
 //! The latency of appends at a fixed rate, of segment rolls, and of waking a reader.
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::Path;
-use std::sync::mpsc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -22,22 +22,54 @@ const BODY_BYTES: usize = 1024;
 
 const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
 
-/// Returns the latencies of a sample, with its files in a directory.
-type Variant = fn(&Path) -> Outcome<Vec<f64>>;
+/// Returns the latencies of a sample of some time, with its files in a directory.
+type Variant = fn(&Path, Duration) -> Outcome<Vec<f64>>;
 
 /// Measures microseconds from the time when a call was due until it returned.
 pub fn tail(dir: &Path) -> Outcome<()> {
-    let mut variants: [(&str, Variant); 4] = [
-        ("spanlog, no rolls", |dir| appends(dir, options())),
-        ("spanlog, rolls and cleaning", |dir| appends(dir, rolling_options())),
+    let variants: [(&str, Variant); 4] = [
+        ("spanlog, no rolls", |dir, time| appends(dir, time, options())),
+        ("spanlog, rolls and cleaning", |dir, time| appends(dir, time, rolling_options())),
         ("floor: a copy into a prefaulted mapping", copies),
         ("floor: one `write(2)` per record", writes),
     ];
+    compare(dir, variants, sample_time())
+}
+
+/// Like [`tail`], beside a program that writes and flushes 256 MiB every two seconds.
+pub fn beside_neighbor(dir: &Path) -> Outcome<()> {
+    let variants: [(&str, Variant); 2] = [
+        ("spanlog", |dir, time| appends(dir, time, options())),
+        ("floor: one `write(2)` per record", writes),
+    ];
+    let (stop, stopped) = mpsc::channel::<()>();
+    let path = dir.join("neighbor");
+    let neighbor = thread::spawn(move || -> io::Result<()> {
+        let bytes = vec![1; size(256 << 20, 1 << 20)];
+        while stopped.recv_timeout(sample_time() * 4 / 3) == Err(RecvTimeoutError::Timeout) {
+            let mut file = File::create(&path)?;
+            file.write_all(&bytes)?;
+            file.sync_all()?;
+        }
+        Ok(())
+    });
+    let outcome = compare(dir, variants, 4 * sample_time());
+    drop(stop);
+    neighbor.join().expect("the neighbor does not panic")?;
+    outcome
+}
+
+/// Publishes the percentiles of samples that last for `time`.
+fn compare<const N: usize>(
+    dir: &Path,
+    mut variants: [(&str, Variant); N],
+    time: Duration,
+) -> Outcome<()> {
     let dir = dir.join("sample");
     let medians = alternate(&mut variants, |(_, variant)| {
         warm_memory()?;
         fs::create_dir(&dir)?;
-        let mut latencies = variant(&dir)?;
+        let mut latencies = variant(&dir, time)?;
         fs::remove_dir_all(&dir)?;
         Ok(PERCENTILES.map(|(_, share)| percentile(&mut latencies, share)))
     })?;
@@ -70,31 +102,31 @@ fn pace(time: Duration, mut call: impl FnMut() -> Outcome<()>) -> Outcome<Vec<f6
     Ok(latencies)
 }
 
-fn appends(dir: &Path, options: Options) -> Outcome<Vec<f64>> {
+fn appends(dir: &Path, time: Duration, options: Options) -> Outcome<Vec<f64>> {
     let store = Store::open(dir, options)?;
     let body = random_body(BODY_BYTES);
     let mut producer = Producer::new(QUEUES);
-    pace(sample_time(), || Ok(producer.append(&store, &body).map(drop)?))
+    pace(time, || Ok(producer.append(&store, &body).map(drop)?))
 }
 
 fn floor_record() -> Outcome<Vec<u8>> {
     record(&message(0, &random_body(BODY_BYTES), &[&key(0)]))
 }
 
-fn copies(dir: &Path) -> Outcome<Vec<f64>> {
+fn copies(dir: &Path, time: Duration) -> Outcome<Vec<f64>> {
     let record = floor_record()?;
     let mut mapping = prefaulted_mapping(&dir.join("log"), size(400 << 20, 4 << 20))?;
     let mut slots = mapping.chunks_exact_mut(record.len());
-    pace(sample_time(), || {
+    pace(time, || {
         slots.next().ok_or("the mapping is full")?.copy_from_slice(&record);
         Ok(())
     })
 }
 
-fn writes(dir: &Path) -> Outcome<Vec<f64>> {
+fn writes(dir: &Path, time: Duration) -> Outcome<Vec<f64>> {
     let record = floor_record()?;
     let mut file = File::create_new(dir.join("log"))?;
-    pace(sample_time(), || Ok(file.write_all(&record)?))
+    pace(time, || Ok(file.write_all(&record)?))
 }
 
 /// Measures the microseconds of those appends at the fixed rate that begin a segment.

@@ -54,13 +54,24 @@ pub struct Producer {
 impl Producer {
     /// Creates a producer for this number of queues.
     pub fn new(queues: u32) -> Self {
-        Self { key: key(0), queue: 0, queues, batch_keys: vec![String::new(); STEP as usize] }
+        Self::after(0, queues)
+    }
+
+    /// Creates one that continues after the key with this number.
+    pub fn after(number: u64, queues: u32) -> Self {
+        Self { key: key(number), queue: 0, queues, batch_keys: Vec::new() }
     }
 
     /// Appends one message.
     pub fn append(&mut self, store: &Store, body: &[u8]) -> spanlog::Result<Receipt> {
         increment(&mut self.key);
         store.append(&message(self.next_queue(), body, &[&self.key]))
+    }
+
+    /// Appends one message, and waits for the disk.
+    pub fn append_durable(&mut self, store: &Store, body: &[u8]) -> spanlog::Result<Receipt> {
+        increment(&mut self.key);
+        store.append_durable(&message(self.next_queue(), body, &[&self.key]))
     }
 
     /// Appends `count` messages one by one, and returns `count`.
@@ -74,6 +85,7 @@ impl Producer {
     /// Appends a batch, and returns the number of its messages.
     pub fn append_many(&mut self, store: &Store, body: &[u8]) -> Outcome<u64> {
         let queue = self.next_queue();
+        self.batch_keys.resize(STEP as usize, String::new());
         for key in &mut self.batch_keys {
             increment(&mut self.key);
             key.clone_from(&self.key);

@@ -16,6 +16,7 @@ mod jobs;
 mod latency;
 mod load;
 mod long_log;
+mod memory;
 mod operations;
 mod protocol;
 mod reopen;
@@ -36,10 +37,12 @@ type Benchmark = fn(&Path) -> Outcome<()>;
 const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("peers_append_128", |dir| compare::appends(dir, 128)),
     ("peers_append_1k", |dir| compare::appends(dir, 1024)),
-    ("peers_read_1k", compare::reads),
+    ("peers_read_128", |dir| compare::reads(dir, 128)),
+    ("peers_read_1k", |dir| compare::reads(dir, 1024)),
     ("peers_read_8_queues", compare::interleaved_reads),
     ("peers_sustained_128", |dir| compare::sustained(dir, 128)),
     ("peers_sustained_1k", |dir| compare::sustained(dir, 1024)),
+    ("peers_threads", compare::threads),
     ("failover", failover::measure),
     ("guard", guard::measure),
     ("zero_copy", compare::zero_copy),
@@ -49,6 +52,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("instructions", instructions::measure),
     ("system_calls", instructions::system_calls),
     ("latency", latency::tail),
+    ("neighbor", latency::beside_neighbor),
     ("roll", latency::roll),
     ("wake", latency::wake),
     ("queues", scale::queues),
@@ -56,6 +60,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("waiter", scale::waiter),
     ("delays", scale::delays),
     ("long_log", long_log::measure),
+    ("memory", memory::measure),
     ("disks", disks::measure),
     ("idle", operations::idle),
     ("cold_read", operations::cold_read),
@@ -70,6 +75,7 @@ fn main() -> ExitCode {
     let outcome = match arguments[..] {
         ["--worker"] => protocol::serve(stores::open),
         ["--count", name, dir] => instructions::child(name, Path::new(dir)),
+        ["--memory", row, dir] => memory::child(row, Path::new(dir)),
         ["--list"] => {
             BENCHMARKS.iter().for_each(|(name, _)| println!("{name}"));
             Ok(())

@@ -13,6 +13,7 @@
 use std::error::Error;
 use std::io::stdin;
 use std::path::Path;
+use std::thread;
 use std::time::{Duration, Instant};
 
 /// The result of a measurement. An error ends the benchmark.
@@ -34,6 +35,38 @@ pub trait Peer {
     /// Copies each body to `copy`, and returns the number of messages.
     fn read(&mut self, _copy: &mut [u8]) -> Outcome<u64> {
         Err("this store is not read".into())
+    }
+}
+
+/// The threads that write to one store.
+#[derive(Clone, Copy)]
+pub struct Writers {
+    threads: u64,
+    /// Each call waits for the disk.
+    pub is_durable: bool,
+}
+
+impl Writers {
+    /// Parses the name of a store: `STORE-threads-N` or `STORE-durable-N`.
+    pub fn parse(name: &str, store: &str) -> Outcome<Self> {
+        match name.split('-').collect::<Vec<_>>()[..] {
+            [first, mode @ ("threads" | "durable"), threads] if first == store => {
+                Ok(Self { threads: threads.parse()?, is_durable: mode == "durable" })
+            }
+            _ => Err(format!("unknown store {name}").into()),
+        }
+    }
+
+    /// Has each thread `write` a number of messages. Returns their sum.
+    pub fn run(self, write: impl Fn(u64) -> Outcome<()> + Sync) -> Outcome<u64> {
+        let each = if self.is_durable { STEP / 20 } else { STEP };
+        thread::scope(|scope| {
+            for _ in 1..self.threads {
+                scope.spawn(|| write(each).expect("a write failed"));
+            }
+            write(each)
+        })?;
+        Ok(self.threads * each)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The stores of spanlog's worker.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use spanlog::config::{OnFull, QueueDurability};
@@ -8,10 +9,10 @@ use spanlog::{Queue, QueueBatch, QueueOptions, Store};
 
 use crate::harness::size;
 use crate::jobs::{Floor, Jobs};
-use crate::load::{Producer, burst_options, options, read_all, wait_indexed};
-use crate::protocol::{Outcome, Peer, STEP};
+use crate::load::{Producer, QUEUES, burst_options, options, read_all, wait_indexed};
+use crate::protocol::{Outcome, Peer, STEP, Writers};
 
-/// Opens a store. Only those named `default` flush while they are measured.
+/// Opens a store. Only those named `default` and those with threads flush while they are measured.
 pub fn open(name: &str, queues: u32, dir: &Path) -> Outcome<Box<dyn Peer>> {
     let messages = |options, in_batches| -> Outcome<Box<dyn Peer>> {
         let store = Store::open(dir, options)?;
@@ -34,8 +35,39 @@ pub fn open(name: &str, queues: u32, dir: &Path) -> Outcome<Box<dyn Peer>> {
         "jobs-shared" => Box::new(Jobs::open(dir, burst_options().shared(true), 1)?),
         "jobs-shared-16" => Box::new(Jobs::open(dir, burst_options().shared(true), 16)?),
         "jobs-floor" => Box::new(Floor::create(dir)?),
-        _ => return Err(format!("unknown store {name}").into()),
+        _ => {
+            let writers = Writers::parse(name, "store")?;
+            let store = Store::open(dir, options())?;
+            Box::new(Threads { store, writers, next_key: AtomicU64::new(0) })
+        }
     })
+}
+
+struct Threads {
+    store: Store,
+    writers: Writers,
+    next_key: AtomicU64,
+}
+
+impl Peer for Threads {
+    fn write(&mut self, body: &[u8]) -> Outcome<u64> {
+        self.writers.run(|count| {
+            let first = self.next_key.fetch_add(count, Ordering::Relaxed);
+            let mut producer = Producer::after(first, QUEUES);
+            for _ in 0..count {
+                if self.writers.is_durable {
+                    producer.append_durable(&self.store, body)?;
+                } else {
+                    producer.append(&self.store, body)?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn wait_indexed(&mut self) -> Outcome<()> {
+        wait_indexed(&self.store)
+    }
 }
 
 struct Messages {

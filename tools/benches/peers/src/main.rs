@@ -1,7 +1,8 @@
-//! The worker for LMDB and SQLite.
+//! The worker for LMDB, RocksDB and SQLite.
 
 #[path = "../../src/protocol.rs"]
 mod protocol;
+mod rocksdb;
 
 use std::path::Path;
 
@@ -10,7 +11,8 @@ use heed::types::{Bytes, U64};
 use heed::{Database, Env, EnvFlags, EnvOpenOptions, PutFlags};
 use rusqlite::Connection;
 
-use protocol::{Outcome, Peer, STEP};
+use protocol::{Outcome, Peer, STEP, Writers};
+use rocksdb::RocksDb;
 
 fn main() -> Outcome<()> {
     protocol::serve(|name, _, dir| {
@@ -19,7 +21,10 @@ fn main() -> Outcome<()> {
             "lmdb" => Box::new(Lmdb::open(dir, STEP)?),
             "lmdb-each" => Box::new(Lmdb::open(dir, 1)?),
             "sqlite" => Box::new(open_sqlite(dir)?),
-            _ => return Err(format!("unknown store {name}").into()),
+            _ => {
+                let writers = Writers::parse(name, "rocksdb")?;
+                Box::new((RocksDb::open(dir, writers.is_durable)?, writers))
+            }
         })
     })
 }
@@ -65,6 +70,17 @@ impl Peer for Lmdb {
             count += 1;
         }
         Ok(count)
+    }
+}
+
+impl Peer for (RocksDb, Writers) {
+    fn write(&mut self, body: &[u8]) -> Outcome<u64> {
+        let (db, writers) = &*self;
+        writers.run(|count| (0..count).try_for_each(|_| db.put(body)))
+    }
+
+    fn read(&mut self, copy: &mut [u8]) -> Outcome<u64> {
+        Ok(self.0.scan(copy))
     }
 }
 

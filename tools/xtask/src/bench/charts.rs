@@ -30,11 +30,10 @@ fn text(class: &str, x: f64, y: f64, content: &str) -> String {
     format!("<text class=\"{class}\" x=\"{x:.0}\" y=\"{y:.0}\">{content}</text>\n")
 }
 
-/// Returns a horizontal bar for each store and case, and the run that measured them.
+/// Returns a horizontal bar for each store and case with default options, and the run that
+/// measured them.
 pub fn peers(figures: &[Figure]) -> String {
     let panels = [
-        ("peers_append_128", "Bursts: append 128 B"),
-        ("peers_append_1k", "Bursts: append 1 KiB"),
         ("peers_sustained_128", "Sustained, until the disk has the data: append 128 B"),
         ("peers_sustained_1k", "Sustained, until the disk has the data: append 1 KiB"),
         ("peers_read_1k", "Read 1 KiB"),

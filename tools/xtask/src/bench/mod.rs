@@ -183,7 +183,7 @@ fn java_peers(step: &Step) -> Result<String> {
     Ok(format!("{classes}:{}", libraries()?))
 }
 
-/// Builds the worker for LMDB and SQLite, which has a workspace of its own. Returns its path.
+/// Builds the worker for the native peers, which has a workspace of its own. Returns its path.
 fn native_peers(step: &Step) -> Result<PathBuf> {
     let profile = &step.session.profile;
     let target = environment::target().join("peers");

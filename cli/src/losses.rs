@@ -16,6 +16,9 @@ pub const HEADS: [&str; 7] =
 /// Topics that a summary names.
 const NAMED_TOPICS: usize = 4;
 
+/// Replaces a [`summary`] during a backfill, which only counts the missing messages at its end.
+pub const UNCOUNTED: &str = "messages that it has not indexed yet, and so cannot count";
+
 /// Returns one line about losses, or `None` if there are none.
 pub fn summary<'a>(losses: impl IntoIterator<Item = &'a Loss>) -> Option<String> {
     let losses: Vec<_> = losses.into_iter().collect();

@@ -44,6 +44,9 @@ pub fn run(args: &RecoverArgs, output: &mut Output) -> Outcome<()> {
     target.options.read_only = !args.apply.is_given;
     let store = target.open_existing(output)?;
     let recovery = store.recovery().clone();
+    if args.apply.is_given && store.inspect()?.backfill_bytes > 0 {
+        store.wait_indexed()?;
+    }
     store.close()?;
     if !output.is_json() {
         for (name, value) in lines(&recovery, args.apply) {

@@ -96,6 +96,8 @@ pub fn run(args: &RepairArgs, output: &mut Output) -> Outcome<()> {
 fn verify_and_plan(target: &Target, output: &Output) -> Outcome<(Verification, RepairPlan)> {
     let mut verification = Verification::new(&target.root, &target.options)?;
     run_steps(&mut verification, output)?;
+    // A restore may heal what the plan would give up.
+    verification.note_damage();
     let plan = RepairPlan::of(&verification)?;
     Ok((verification, plan))
 }

@@ -314,7 +314,7 @@ impl From<Error> for Failure {
             limit: error.limit(),
             topic: error.topic().map(Box::from),
             range: error.range().map(Box::new),
-            has_hint: true,
+            has_hint: !error.awaits_backfill(),
         }
     }
 }

@@ -186,6 +186,9 @@ pub fn remove(
     let verb = args.apply.tense("would remove", "removed");
     let effect = args.apply.tense("can lose", "has lost");
     let text = match losses::summary(&lost) {
+        Some(_) if reports.inspection.backfill_bytes > 0 => {
+            format!("{verb} {directory}; the store {effect} {}", losses::UNCOUNTED)
+        }
         Some(what) => format!("{verb} {directory}; the store {effect} {what}"),
         None if gives_up => format!("{verb} {directory}; the store knows of no messages there"),
         None => format!("{verb} {directory}, which has no messages"),

@@ -157,7 +157,12 @@ fn check_same_path(
 }
 
 fn check_nothing_is_lost(store: &Store, old: &DirectoryReport) -> Outcome<()> {
-    let Some(what) = losses::summary(&possible_losses(store.losses()?, old)) else { return Ok(()) };
+    let Some(mut what) = losses::summary(&possible_losses(store.losses()?, old)) else {
+        return Ok(());
+    };
+    if store.inspect()?.backfill_bytes > 0 {
+        losses::UNCOUNTED.clone_into(&mut what);
+    }
     let text = format!(
         "the directory was not removed, because the store can lose {what}: mount its disk, name a \
          --backup that has them, or add --accept-loss"

@@ -164,7 +164,7 @@ impl Error {
     #[cold]
     pub(crate) fn not_backfilled(path: &Path) -> Self {
         Self::new(ErrorKind::Offline, "the store has not indexed the older messages yet")
-            .with_advice("it does so while the store is open for writing")
+            .with_advice("it does so while it is open for writing, or in `spanlog recover --apply`")
             .with_source(io::Error::new(io::ErrorKind::WouldBlock, "try again later"))
             .at(path)
     }

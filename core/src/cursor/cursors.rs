@@ -41,7 +41,7 @@ use crate::journal::{Claim, Journal, Limits};
 pub type AppendDeadLetter = Box<dyn Fn(&Message<'_>, Position) -> Result<()> + Send + Sync>;
 
 /// Counts the messages that wait for their delay. Requires: no lock of a cursor is held.
-type CountDelayed = Box<dyn Fn() -> DelayedCounts + Send + Sync>;
+type CountDelayed = Box<dyn Fn() -> Result<DelayedCounts> + Send + Sync>;
 
 /// The cursors of an open store, by topic and name. One journal saves all of them. Thread-safe.
 pub struct Cursors {
@@ -120,7 +120,7 @@ impl Cursors {
     }
 
     /// Counts the delayed messages of all topics. Requires: no lock of a cursor is held.
-    pub fn count_delayed(&self) -> DelayedCounts {
+    pub fn count_delayed(&self) -> Result<DelayedCounts> {
         (self.count_delayed)()
     }
 

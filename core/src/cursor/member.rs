@@ -318,7 +318,7 @@ impl Member {
     pub fn report(&self) -> Result<CursorReport> {
         self.engine.check_open()?;
         let saved = with_backfill(&self.engine, || {
-            self.entry.view(&self.engine).report(&self.cursors.count_delayed())
+            self.entry.view(&self.engine).report(&self.cursors.count_delayed()?)
         })?;
         let settings = self.settings();
         Ok(CursorReport {

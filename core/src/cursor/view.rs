@@ -122,8 +122,10 @@ impl CursorView<'_> {
             self.add_queue(&mut report, id, &mut tally)?;
         }
         // Monitoring has to work while a disk is offline.
-        if let Err(error) = self.update_letters(&mut tally) {
-            log::debug!("cannot count all dead letters of cursor {}: {error}", self.name);
+        match self.update_letters(&mut tally) {
+            Err(error) if error.awaits_backfill() => return Err(error),
+            Err(error) => log::debug!("cannot count all dead letters of {}: {error}", self.name),
+            Ok(()) => {}
         }
         report.counts.dead += tally.letters.offsets.len() as u64;
         Ok(report)

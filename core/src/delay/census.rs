@@ -15,9 +15,14 @@ use crate::delay::state::{Destination, ParkingState};
 impl ParkingState {
     /// Returns the number of delayed messages by topic and queue. Omits those that cannot be read,
     /// because monitoring has to work while a disk is offline.
-    pub fn count_delayed(&mut self) -> BTreeMap<String, BTreeMap<u32, u64>> {
-        if let Err(error) = self.read_destinations(TIMER) {
-            log::debug!("cannot count all delayed messages: {error}");
+    ///
+    /// # Errors
+    /// `Offline` until the backfill has indexed them.
+    pub fn count_delayed(&mut self) -> Result<BTreeMap<String, BTreeMap<u32, u64>>> {
+        match self.read_destinations(TIMER) {
+            Err(error) if error.awaits_backfill() => return Err(error),
+            Err(error) => log::debug!("cannot count all delayed messages: {error}"),
+            Ok(()) => {}
         }
         let mut counts = BTreeMap::<_, BTreeMap<_, _>>::new();
         for ((topic, queue), blocks) in &self.destinations.blocks {
@@ -27,7 +32,7 @@ impl ParkingState {
                 counts.entry(topic.clone()).or_default().insert(*queue, count);
             }
         }
-        counts
+        Ok(counts)
     }
 
     /// Returns the length of the delayed and prepared records of `topic`, or of each topic. Like

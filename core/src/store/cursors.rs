@@ -1,7 +1,5 @@
 //! All cursors of a store: open, list, copy, reset and delete them.
 
-use std::cell::LazyCell;
-
 use spanlog_engine::error::Result;
 use spanlog_engine::record::check_topic;
 
@@ -16,8 +14,11 @@ impl LocalStore {
     pub(crate) fn cursors(&self) -> Result<Vec<CursorReport>> {
         self.engine.check_open()?;
         let engine = &self.engine;
-        let delayed = LazyCell::new(|| self.cursors.count_delayed());
         let entries = self.cursors.all_current()?;
+        if entries.is_empty() {
+            return Ok(Vec::new());
+        }
+        let delayed = self.cursors.count_delayed()?;
         entries.iter().map(|entry| entry.view(engine).report(&delayed)).collect()
     }
 

@@ -16,7 +16,7 @@ use crate::store::writable::when_writable;
 impl LocalStore {
     pub(crate) fn job_counts(&self, topic: &str, name: &str) -> Result<JobCounts> {
         self.with_cursor(topic, name, |cursor| {
-            Ok(cursor.report(&self.cursors.count_delayed())?.counts)
+            Ok(cursor.report(&self.cursors.count_delayed()?)?.counts)
         })
     }
 

@@ -396,7 +396,14 @@ fn delete_queue_files(world: &mut World) -> Checked {
     }
     world.note(format!("{} is deleted", path.display()));
     world.mem.lose(&path);
-    BadFile.require("open the store", world.open())
+    // As `spanlog recover --apply` does. A read-only store would have to wait for the backfill.
+    let options = world.options.clone().shared(false);
+    let recovered = world.open_on(&world.healthy_disk(), options).and_then(|store| {
+        store.wait_indexed()?;
+        store.close()
+    });
+    BadFile.require("rebuild the queue", recovered)?;
+    world.open()
 }
 
 fn delete_derived(world: &mut World) -> Checked {

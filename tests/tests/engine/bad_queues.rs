@@ -2,12 +2,16 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
 
 use spanlog::embedding::Task;
+use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
-use spanlog::{Message, QueueOffset, ReadLimits, Store};
+use spanlog::{CursorOptions, Message, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::simulation::verify;
+use spanlog_tests::sleeping::spawn_sleeping;
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, check, files, fixed_clock, numbers, open, options,
 };
@@ -16,8 +20,9 @@ use spanlog_tests::small_store::{
 const COUNT: u32 = 1200;
 
 /// Returns the disk of a closed store, in which the topic `recent` has only the last message.
+/// An opening can afford to read two of its segments.
 fn closed_store() -> MemDisk {
-    let mem = Arc::new(MemDisk::new());
+    let mem = Arc::new(MemDisk::with_limits(Limits { replay_bytes: 8192, ..Limits::DEFAULT }));
     let store = open(&mem, options()).unwrap();
     append(&store, 0..COUNT);
     store.append(&Message::new("recent", 0, b"one")).unwrap();
@@ -43,24 +48,31 @@ fn assert_complete(store: &Store, disk: &Arc<FaultDisk>, count: u32) {
     assert!(verification.is_sound(), "{:?}", verification.findings());
 }
 
+fn check_recent(store: &Store) {
+    let batch = store.read("recent", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
+    assert_eq!(batch.get(0).unwrap().decode_verified().unwrap().stored_body(), b"one");
+}
+
 #[test]
-fn a_recent_queue_is_rebuilt_from_the_last_segments() {
-    let count_mappings = |is_read_only, is_lost| {
-        let (mem, disk) = on(closed_store());
-        if is_lost {
-            mem.lose(&queue_dir("recent"));
-        }
-        let store = open(&disk, options().read_only(is_read_only)).unwrap();
-        assert_eq!(store.recovery().records, 0);
-        let batch = store.read("recent", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
-        assert_eq!(batch.get(0).unwrap().decode_verified().unwrap().stored_body(), b"one");
-        assert_eq!(store.inspect().unwrap().backfill_bytes, 0);
-        disk.count(Operation::Map)
-    };
-    for is_read_only in [true, false] {
-        let usual = count_mappings(is_read_only, false);
-        assert!(count_mappings(is_read_only, true) <= usual + 10);
-    }
+fn a_reader_rebuilds_a_recent_queue_from_the_last_segment() {
+    let (mem, disk) = on(closed_store());
+    mem.lose(&queue_dir("recent"));
+    let store = open(&disk, options().read_only(true)).unwrap();
+    assert_eq!(store.recovery().records, 0);
+    let before = disk.count(Operation::Map);
+    check_recent(&store);
+    assert!(disk.count(Operation::Map) - before <= 1);
+}
+
+#[test]
+fn a_writer_rebuilds_a_recent_queue_when_it_opens() {
+    let (mem, disk) = on(closed_store());
+    mem.lose(&queue_dir("recent"));
+    let store = open(&disk, options()).unwrap();
+    assert_eq!(store.recovery().records, 0);
+    assert_eq!(store.inspect().unwrap().backfill_bytes, 0);
+    check_recent(&store);
+    assert_complete(&store, &disk, COUNT);
 }
 
 #[test]
@@ -110,11 +122,53 @@ fn the_rebuild_of_a_queue_continues_after_any_interruption() {
 }
 
 #[test]
+fn counts_of_jobs_wait_for_the_backfill() {
+    let (mem, disk) = on(closed_store());
+    let store = open(&disk, options()).unwrap();
+    store.append(&Message::new("jobs", 0, b"fails")).unwrap();
+    let cursor = store.cursor("jobs", "workers", CursorOptions::new().max_attempts(1)).unwrap();
+    for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
+        cursor.nack(job.lease(), Duration::ZERO, None).unwrap();
+    }
+    store.append(&Message::new("jobs", 0, b"waits").delay(Duration::from_secs(60))).unwrap();
+    let expected = store.job_counts("jobs", "workers").unwrap();
+    assert_eq!((expected.dead, expected.delayed), (1, 1));
+    append(&store, COUNT..COUNT + 150);
+    store.close().unwrap();
+    for topic in ["%DLQ%workers", "rmq_sys_wheel_timer"] {
+        let (mem, disk) = on(mem.kill());
+        assert!(!files(mem.as_ref(), &queue_dir(topic)).is_empty());
+        mem.lose(&queue_dir(topic));
+        let store = open(&disk, options()).unwrap();
+        assert_eq!(store.job_counts("jobs", "workers").unwrap(), expected, "{topic}");
+    }
+}
+
+#[test]
+fn a_restore_waits_for_a_step_of_the_backfill() {
+    let (mem, disk) = on(closed_store());
+    let store = open(&disk, options()).unwrap();
+    store.backup("/backup").unwrap();
+    store.close().unwrap();
+    mem.lose(&queue_dir(TOPIC));
+    let store = open(&disk, options()).unwrap();
+    let barrier = disk.pause(Operation::WriteAt);
+    thread::scope(|scope| {
+        scope.spawn(|| store.run(Task::Move).unwrap());
+        barrier.wait();
+        let restore = spawn_sleeping(scope, || store.restore("/backup"));
+        barrier.wait();
+        restore.join().unwrap().unwrap();
+    });
+    assert_complete(&store, &disk, COUNT);
+}
+
+#[test]
 fn the_deletion_of_all_queues_rebuilds_them_at_once() {
     let (mem, disk) = on(closed_store());
     mem.lose(&Path::new(ROOT).join("consumequeue"));
     let store = open(&disk, options()).unwrap();
-    assert_eq!(store.recovery().records, u64::from(COUNT) + 1);
+    assert!(store.recovery().rebuilt_queues);
     assert_complete(&store, &disk, COUNT);
 }
 

@@ -525,6 +525,18 @@ fn a_repair_gives_up_only_the_records_of_a_bad_sector() {
 }
 
 #[test]
+fn a_bad_sector_after_the_end_of_a_crashed_log_costs_nothing() {
+    let subject = Subject::new();
+    let path = subject.store.segments().unwrap().remove(3).path;
+    let mem = Arc::new(subject.machine.mem.kill());
+    let machine =
+        Machine { disk: Arc::new(FaultDisk::new(mem.clone())), mem, ..Machine::default() };
+    let moving = Conditions { bad_sector_moves: true, ..Conditions::default() };
+    machine.disk.set_conditions(Conditions { bad_sector: Some((path, 3 * PAGE_BYTES)), ..moving });
+    check_repair(&machine, &[]);
+}
+
+#[test]
 fn a_repair_passes_a_corrupt_record_and_a_bad_sector_in_one_segment() {
     // The corrupt record is in the fifth sector.
     for sector in [0, 3, 5, 7] {

@@ -65,6 +65,20 @@ fn a_closed_store_has_no_open_files() {
 }
 
 #[test]
+fn a_closed_reader_has_no_open_files_after_a_refresh() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().canonicalize().unwrap();
+    let store = Store::open(&root, Options::new().segment_size(1 << 16)).unwrap();
+    store.append(&Message::new("orders", 0, b"first")).unwrap();
+    let reader = Store::open(&root, Options::new().read_only(true)).unwrap();
+    store.append(&Message::new("orders", 0, b"second")).unwrap();
+    store.close().unwrap();
+    reader.refresh().unwrap();
+    reader.close().unwrap();
+    assert_eq!(files_in_use(&root), [""; 0]);
+}
+
+#[test]
 fn a_closed_queue_has_no_open_files() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().canonicalize().unwrap();

@@ -83,6 +83,20 @@ pub fn finish_backfill(engine: &Engine) -> Result<()> {
     Ok(())
 }
 
+/// Takes the steps that an opening can afford. They complete the queues of most stores, which
+/// read-only stores then need not wait for.
+pub(crate) fn begin_backfill(engine: &Engine) {
+    let steps = engine.disk.limits().replay_bytes / engine.options.segment_size;
+    for _ in 0..steps {
+        if !is_backfilling(engine) {
+            return;
+        }
+        if let Err(error) = advance_backfill(engine) {
+            return log::debug!("cannot index the older messages yet: {error}");
+        }
+    }
+}
+
 /// Indexes one segment, unless another thread does. Requires: no lock is held.
 ///
 /// # Errors

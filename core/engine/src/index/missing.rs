@@ -6,7 +6,7 @@ use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
@@ -158,8 +158,10 @@ pub struct Losses {
     pub(crate) changes: AtomicU64,
     /// The end of the last known range that has segments, but lacks messages.
     pub(crate) partial_end: AtomicU64,
-    /// Held during a restore. No thread waits for it.
+    /// Held during a restore, and during a step of the backfill.
     pub(crate) restoring: Mutex<()>,
+    /// A restore holds that lock or waits for it, so another one is refused.
+    pub(crate) has_restore: AtomicBool,
     pub(crate) former_starts: FormerStarts,
 }
 

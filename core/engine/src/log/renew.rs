@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::base::offsets::Position;
 use crate::directory::{Directories, set_aside};
 use crate::disk::{Disk, HEAD_BYTES};
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::segment_paths;
 use crate::files::segment::{Segment, create_segment_file, used_bytes, written_chunks};
 use crate::log::examine::Examiner;
@@ -70,10 +70,15 @@ pub(crate) fn renew_segment(
         if !sectors.has_bad(&bytes) {
             continue;
         }
+        let head = bytes.start..len.min(bytes.start + HEAD_BYTES as u64);
+        if !sectors.has_bad(&head) && sectors.read(head)?.iter().all(|byte| *byte == 0) {
+            // No record begins here, and recovery judges that as it would without the sector.
+            continue;
+        }
         // A record that lacks bytes must pass neither for valid nor for a torn end.
         let head = match end {
             KnownEnd::Flushed => [0; HEAD_BYTES],
-            KnownEnd::Unknown if bytes.end == len => return Ok(None),
+            KnownEnd::Unknown if bytes.end == len => return Err(hidden_end(segment, bytes.start)),
             KnownEnd::Unknown | KnownEnd::Later => SPOILED_HEAD,
         };
         new.write_at(bytes.start, &head[..HEAD_BYTES.min((bytes.end - bytes.start) as usize)])?;
@@ -88,4 +93,11 @@ pub(crate) fn renew_segment(
     disk.rename(&moving, &plain)?;
     disk.sync_dir(dir)?;
     Ok(Some(aside))
+}
+
+fn hidden_end(segment: &Segment, at: u64) -> Error {
+    Error::new(ErrorKind::Io, "a bad sector hides where the log ended at the crash")
+        .with_advice("to give up its records, replace the file by a copy that ddrescue has made")
+        .at(segment.path())
+        .with_offset(at)
 }

@@ -335,6 +335,10 @@ impl ReadOnlyView {
         if let Some(mut worker) = self.worker.lock().take() {
             worker.stop();
         }
+        // A mapping would keep its disk from being unmounted. A refresh may hang on that disk.
+        if let Some(mut seen) = self.seen.try_lock() {
+            seen.scan.pause();
+        }
     }
 
     fn extent(&self) -> (Position, Position, u64) {

@@ -24,6 +24,7 @@ use crate::directory::{
 };
 use crate::disk::slots::Slots;
 use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
+use crate::engine::backfill::begin_backfill;
 use crate::engine::background::Checkpointer;
 use crate::engine::bridges::{bridged_end, seal_returned, try_close_bridges};
 use crate::engine::ceilings::open_ceilings;
@@ -369,6 +370,7 @@ impl Survey {
     ) -> Result<Opened<T>> {
         // Replay the log into the queues, from the offset table if that is valid.
         adopt_queues(&mut self)?;
+        let had_backfill = self.offset_table.as_ref().is_some_and(|table| table.backfill.is_some());
         let restored = self.restore_queues()?;
         let is_restored = restored.is_some();
         let mut bridge = Bridge::plan(&self, restored)?;
@@ -492,6 +494,9 @@ impl Survey {
         open_ceilings(&engine, table.as_ref())?;
         drop(table);
         prepare(&engine, stuck, unflushed_from)?;
+        if !had_backfill {
+            begin_backfill(&engine);
+        }
         let loaded = load(&engine)?;
         Ok(Opened { engine, loaded, recovery: report, lock: None })
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::merge::{Origin, Supplier};
 use super::segment::{Progress, SegmentHealer};
@@ -86,9 +87,9 @@ pub fn heal_ranges(
     cleaner: Option<&Cleaner>,
 ) -> Result<Restoration> {
     engine.check_writable()?;
-    let Some(_restoring) = engine.losses.restoring.try_lock() else {
-        return Err(Error::new(ErrorKind::Locked, "another restore is running").at(&engine.root));
-    };
+    let _claim = Claim::take(engine)?;
+    let _restoring = engine.losses.restoring.lock();
+    engine.check_writable()?;
     if let Some(why) = engine.log.status.missing_end() {
         let error = Error::new(ErrorKind::Offline, why);
         return Err(error.with_advice("remove the directory before restoring its segments"));
@@ -112,6 +113,26 @@ pub fn heal_ranges(
     }
     result.damaged.sort_by_key(|damaged| damaged.range.start);
     Ok(result)
+}
+
+/// Shows that a restore is running, or waits for a step of the backfill.
+struct Claim<'a>(&'a Engine);
+
+impl<'a> Claim<'a> {
+    fn take(engine: &'a Engine) -> Result<Self> {
+        if engine.losses.has_restore.swap(true, Ordering::AcqRel) {
+            return Err(
+                Error::new(ErrorKind::Locked, "another restore is running").at(&engine.root)
+            );
+        }
+        Ok(Self(engine))
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.0.losses.has_restore.store(false, Ordering::Release);
+    }
 }
 
 struct Healer<'a> {

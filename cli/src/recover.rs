@@ -44,8 +44,12 @@ pub fn run(args: &RecoverArgs, output: &mut Output) -> Outcome<()> {
     target.options.read_only = !args.apply.is_given;
     let store = target.open_existing(output)?;
     let recovery = store.recovery().clone();
-    if args.apply.is_given && store.inspect()?.backfill_bytes > 0 {
-        store.wait_indexed()?;
+    if args.apply.is_given
+        && store.inspect()?.backfill_bytes > 0
+        && let Err(error) = store.wait_indexed()
+    {
+        // The recovery is complete, and a missing disk must not hide its report.
+        log::warn!("the older messages are not indexed yet: {error}");
     }
     store.close()?;
     if !output.is_json() {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use spanlog::Message;
+use spanlog::report::Inspection;
+use spanlog::{Message, Position};
 
 use super::Fault;
 use super::Guarantee::Survival;
@@ -118,7 +119,11 @@ fn is_on_sound_disk(world: &World, sent: &Sent) -> Checked<bool> {
     if sent.kind != Kind::Plain {
         return Ok(false);
     }
-    let segments = world.owner().segments()?;
+    let Inspection { segments, offline, .. } = world.owner().inspect()?;
+    // The rest of its segment may have moved to a sound disk.
+    if offline.iter().any(|range| range.contains(&Position::new(place.position))) {
+        return Ok(false);
+    }
     let found = segments.iter().rfind(|segment| segment.base.get() <= place.position);
     let Some(segment) = found else { return Ok(false) };
     let is_listed = place.position < segment.base.get() + world.options.segment_size;

@@ -1,4 +1,4 @@
-//! A reader opens the store of a RocketMQ broker without reading its whole log.
+//! The store of a RocketMQ broker is opened without reading its whole log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -64,6 +64,38 @@ fn only_the_last_segments_are_read() {
     let store = open(&disk, bare_options().read_only(true));
     assert_eq!(segments_read(&store), 4);
     check_all(&store);
+}
+
+#[test]
+fn the_first_writer_reads_only_the_last_segments_too() {
+    let disk = of_broker();
+    let store = open(&disk, bare_options());
+    assert_eq!(segments_read(&store), 4);
+    check_all(&store);
+    assert_eq!(store.append(&Message::new("idle", 0, b"")).unwrap().queue_offset.get(), 1);
+    store.flush().unwrap();
+    // No checkpoint of its own covers the log yet.
+    let killed = Arc::new(disk.kill());
+    let reopened = open(&killed, bare_options());
+    check(&reopened, 0..COUNT);
+    assert_eq!(reopened.bounds("idle", 0).unwrap().unwrap().max.get(), 2);
+    store.close().unwrap();
+    check_sound(&disk);
+}
+
+/// Its remaining entry matches its record, and no recent record continues the queue.
+#[test]
+fn a_writer_notices_that_an_idle_queue_has_lost_its_last_entry() {
+    let disk = Arc::new(MemDisk::new());
+    let store = write(&disk, 0..10);
+    store.append(&Message::new("idle", 0, b"second")).unwrap();
+    store.close().unwrap();
+    write(&disk, 10..COUNT).close().unwrap();
+    remove_private_files(&disk);
+    let (file, _) = files(disk.as_ref(), &root("consumequeue/idle")).remove(0);
+    disk.corrupt(&file, 20, &[0; 20]).unwrap();
+    let store = open(&disk, bare_options());
+    assert_eq!(store.append(&Message::new("idle", 0, b"")).unwrap().queue_offset.get(), 2);
 }
 
 #[test]

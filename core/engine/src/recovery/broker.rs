@@ -1,5 +1,5 @@
 //! Derives an offset table from the files of a RocketMQ broker, which writes none. Like the broker
-//! itself, a read-only opening then reads only the last segments (decision 129).
+//! itself, an opening then reads only the last segments (decision 129).
 //!
 //! The consume queues are compared with those segments first. If anything is unusual, they are
 //! rebuilt from the whole log.
@@ -16,7 +16,7 @@ use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::{Bounds, EntryFiles, IndexEntry, Times, is_valid_queue};
 use crate::log::Scan;
 use crate::options::OnDamage;
-use crate::record::Content;
+use crate::record::{Content, PADDING_BYTES, is_padding};
 
 /// The least number of segments that are read, as by a broker.
 const MIN_SEGMENTS: usize = 3;
@@ -41,16 +41,17 @@ struct Divided {
 }
 
 /// Replaces the offset table of a survey, in memory, if a broker has added many segments since.
-pub(super) fn adopt_queues(survey: &mut Survey) -> Result<()> {
-    // A queue without recent records may have lost its end, whose offsets a writer would reuse.
-    if !survey.options.read_only || !is_plain_log_of_broker(survey)? {
-        return Ok(());
+/// Returns true if it did.
+pub(super) fn adopt_queues(survey: &mut Survey) -> Result<bool> {
+    if !is_plain_log_of_broker(survey)? {
+        return Ok(false);
     }
-    if let Some(table) = ok_unless_exhausted(derive_table(survey))?.flatten() {
-        // It may have the ends of queues without files.
-        survey.floors.extend(survey.offset_table.replace(table));
-    }
-    Ok(())
+    let Some(table) = ok_unless_exhausted(derive_table(survey))?.flatten() else {
+        return Ok(false);
+    };
+    // It may have the ends of queues without files.
+    survey.floors.extend(survey.offset_table.replace(table));
+    Ok(true)
 }
 
 /// Returns true if a broker has written the end of a long log, and nothing is missing.
@@ -100,6 +101,10 @@ fn derive_table(survey: &Survey) -> Result<Option<OffsetTable>> {
     // Recovery would take the table for the latest checkpoint of spanlog.
     let seems_latest = survey.watermarks.is_some() && last_ms == survey.rocketmq.log_time_ms;
     if seems_latest || !is_continued_by_log(survey, &queues, position)? {
+        return Ok(None);
+    }
+    // A queue without recent records may have lost its end, whose offsets a writer would reuse.
+    if !survey.options.read_only && !have_all_records(survey, &queues, base)? {
         return Ok(None);
     }
     let mut table = OffsetTable::of_bounds(position, BTreeMap::new());
@@ -192,6 +197,41 @@ fn store_ms_of(
         && view.queue_offset().get() == end.get() - 1
         && entry.describes(&view);
     Ok(if is_same { Some(view.store_ms()) } else { None })
+}
+
+/// Returns true if each record before `base` has an entry: the lengths in the entries of a segment
+/// add up to the offset of its padding.
+fn have_all_records(
+    survey: &Survey,
+    queues: &BTreeMap<Name, Divided>,
+    base: Position,
+) -> Result<bool> {
+    let range = survey.first_base()..base;
+    let segments = survey.snapshot.overlapping(range.clone());
+    let segment_len = survey.directories.segment_len();
+    let mut sums = vec![0_u64; segments.len()];
+    for ((topic, id), queue) in queues {
+        let Bounds { min, max } = queue.bounds;
+        survey.queues.open_files(topic, *id)?.visit(min.get(), max.get(), &mut |_, entry| {
+            if let Some(entry) = entry.filter(|entry| !entry.is_filler())
+                && range.contains(&entry.position)
+            {
+                let sum = &mut sums[((entry.position - range.start) / segment_len) as usize];
+                *sum = sum.saturating_add(entry.end() - entry.position);
+            }
+        })?;
+    }
+    for (segment, sum) in segments.iter().zip(sums) {
+        if sum > segment_len - PADDING_BYTES {
+            return Ok(false);
+        }
+        let mut bytes = [0; PADDING_BYTES as usize];
+        segment.open_privately()?.read_at(sum, &mut bytes)?;
+        if !is_padding(&bytes, segment_len - sum) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Returns true if the records from `position` on continue each queue where it was divided.

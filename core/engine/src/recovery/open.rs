@@ -369,7 +369,7 @@ impl Survey {
         load: &dyn Fn(&Arc<Engine>) -> Result<T>,
     ) -> Result<Opened<T>> {
         // Replay the log into the queues, from the offset table if that is valid.
-        adopt_queues(&mut self)?;
+        let is_table_derived = adopt_queues(&mut self)?;
         let had_backfill = self.offset_table.as_ref().is_some_and(|table| table.backfill.is_some());
         let restored = self.restore_queues()?;
         let is_restored = restored.is_some();
@@ -486,7 +486,7 @@ impl Survey {
         if !is_restored || built_with_gaps {
             losses.former_starts = former_starts(&self, start..expected, &report.offline)?;
         }
-        let table = self.offset_table.take().filter(|_| is_restored);
+        let table = self.offset_table.take().filter(|_| is_restored && !is_table_derived);
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints, losses));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
         engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));

@@ -404,7 +404,7 @@ impl EntryFiles {
     }
 
     /// Calls `visit` for each entry of `from..to` that the files cover, in order.
-    pub(super) fn visit(
+    pub(crate) fn visit(
         &self,
         from: u64,
         to: u64,

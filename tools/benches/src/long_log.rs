@@ -3,13 +3,15 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
+use spanlog::config::DirectoryOptions;
 use spanlog::embedding::Task;
 use spanlog::read::{Boundary, KeyQuery, PropertyFilter};
 use spanlog::{CursorOptions, Message, Options, QueueOffset, Store};
 
-use crate::harness::{cost, percentile, publish, size};
+use crate::harness::{cost, microseconds, percentile, publish, run, size};
 use crate::load::{ONE, QUEUES, TOPIC, key, message, wait_indexed};
 use crate::protocol::Outcome;
 
@@ -59,6 +61,7 @@ pub fn measure(dir: &Path) -> Outcome<()> {
         maintenance(&column, &store)?;
         read_only(&column, &store)?;
         column.measure("close", 1, || store.close())?;
+        commands(&column, &root)?;
         broker(&column, &home, &root)?;
         fs::remove_dir_all(home)?;
     }
@@ -74,8 +77,8 @@ fn directory_name(number: usize) -> String {
     format!("disk-{number}")
 }
 
-fn with_files(mut options: Options, home: &Path) -> Options {
-    for number in 0..DIRECTORIES {
+fn with_files(mut options: Options, home: &Path, directories: usize) -> Options {
+    for number in 0..directories {
         options = options.directory(home.join(directory_name(number)));
     }
     // A message has three entries: its id, its key and its tags.
@@ -83,13 +86,25 @@ fn with_files(mut options: Options, home: &Path) -> Options {
     options.segment_size(SEGMENT_BYTES).queue_file_size(20_000)
 }
 
+/// Writes the log to one directory, and then deals out its segments. Each roll would otherwise
+/// measure twelve disks.
 fn build(home: &Path, root: &Path, messages: u64) -> Outcome<()> {
-    let store = Store::open(root, with_files(Options::new(), home))?;
+    let first = home.join(directory_name(0));
+    let store = Store::open(root, with_files(options(), home, 1))?;
     for number in 0..messages {
         store.append(&message((number % u64::from(QUEUES)) as u32, BODY, &[&key(number)]))?;
     }
     wait_indexed(&store)?;
-    Ok(store.close()?)
+    let segments = store.segments()?;
+    for number in 1..DIRECTORIES {
+        store.add_directory(&DirectoryOptions::new(home.join(directory_name(number))))?;
+    }
+    store.close()?;
+    for (number, segment) in segments.iter().rev().enumerate() {
+        let name = segment.path.strip_prefix(first.canonicalize()?)?;
+        fs::rename(&segment.path, home.join(directory_name(number % DIRECTORIES)).join(name))?;
+    }
+    Ok(())
 }
 
 fn reads(column: &Column, store: &Store, last: u64) -> Outcome<()> {
@@ -168,6 +183,34 @@ fn read_only(column: &Column, store: &Store) -> Outcome<()> {
     Ok(reader.close()?)
 }
 
+/// Measures the commands that are not meant to read the whole log. Each one opens the store.
+fn commands(column: &Column, root: &Path) -> Outcome<()> {
+    let program = std::env::current_exe()?.with_file_name("spanlog");
+    let old_key = key(100);
+    let commands: [(&str, &[&str]); 11] = [
+        ("config", &[]),
+        ("inspect", &[]),
+        ("disks", &[]),
+        ("topics list", &[]),
+        ("cursors list", &[]),
+        ("parked delayed", &[]),
+        ("state list", &[]),
+        ("read", &["--topic", TOPIC, "--last", "10"]),
+        ("query", &["--topic", TOPIC, &old_key]),
+        ("append", &["--topic", TOPIC, "one"]),
+        ("clean", &[]),
+    ];
+    for (name, arguments) in commands {
+        let mut command = Command::new(&program);
+        command.args(name.split(' ')).arg("--root").arg(root).args(arguments).stdout(Stdio::null());
+        let start = Instant::now();
+        run(&mut command)?;
+        let row = format!("`spanlog {name}`, elapsed time");
+        publish(&row, &column.0, microseconds(start.elapsed()) / 1e3);
+    }
+    Ok(())
+}
+
 /// Leaves only the files that a RocketMQ broker writes.
 fn broker(column: &Column, home: &Path, root: &Path) -> Outcome<()> {
     fs::remove_dir_all(root.join(".spanlog"))?;
@@ -182,7 +225,9 @@ fn broker(column: &Column, home: &Path, root: &Path) -> Outcome<()> {
             }
         }
     }
-    let options = with_files(options().read_only(true), &plain);
+    let options = with_files(options().read_only(true), &plain, DIRECTORIES);
     let open = || Store::open(root, options.clone());
-    Ok(column.measure("open a broker's store read-only", 1, open)?.close()?)
+    column.measure("open a broker's store read-only", 1, open)?.close()?;
+    let open = || Store::open(root, options.clone().read_only(false));
+    Ok(column.measure("open it for writing", 1, open)?.close()?)
 }

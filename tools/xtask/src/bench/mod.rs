@@ -21,6 +21,7 @@ use figures::Figure;
 /// The build is the same for all benchmarks, so that a run of a few compiles nothing again.
 pub const BUILD: &[&str] = &[
     "--package=spanlog-benches",
+    "--package=spanlog-cli",
     "--package=spanlog-ffi",
     "--package=spanlog-node",
     "--package=spanlog-python",

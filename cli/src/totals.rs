@@ -162,7 +162,10 @@ pub fn space_rows(reports: &Reports) -> Vec<(&'static str, String)> {
 /// Returns the headroom if the disk of the root will be full first: how much the store grows while
 /// its indexes take the space that is left there, in the same proportion as so far.
 pub fn root_limit(reports: &Reports) -> Option<u64> {
-    let Inspection { root_disk, index_bytes, .. } = &reports.inspection;
+    let Inspection { root_disk, index_bytes, files, .. } = &reports.inspection;
+    // The files of the key index move to other disks once the root is short of space.
+    let keeps_keys = writable(reports).all(|row| row.device == root_disk.device);
+    let index_bytes = if keeps_keys { *index_bytes } else { files.queue_bytes.min(*index_bytes) };
     // A disk that also takes segments exceeds `force` without a deletion.
     let has_segments = writable(reports).any(|row| row.device == root_disk.device);
     let is_forced = deletes_for_root(reports) && !has_segments;
@@ -170,8 +173,7 @@ pub fn root_limit(reports: &Reports) -> Option<u64> {
     let log_bytes = log_bytes(&reports.inspection);
     let mut bytes = 0;
     if room > 0 {
-        let of_log =
-            (u128::from(room) * u128::from(log_bytes)).checked_div((*index_bytes).into())?;
+        let of_log = (u128::from(room) * u128::from(log_bytes)).checked_div(index_bytes.into())?;
         bytes = u64::try_from(of_log).ok()?.saturating_add(room);
     }
     (bytes < log_headroom(reports)).then_some(bytes)

@@ -8,8 +8,8 @@ pub use spanlog_engine::disk::{
     Call, Deadline, EventFd, Job, Limits, Pool, TimeUnit, is_out_of_resources, process_number,
     slots, start_thread, unit_of_time, wait_readable, without_signals,
 };
+pub use spanlog_engine::files::agent_lock_path;
 pub use spanlog_engine::files::segment::name::parse_segment_name;
-pub use spanlog_engine::files::{SEGMENT_RESERVE, agent_lock_path};
 pub use spanlog_engine::index::checkpoint::OffsetTable;
 pub use spanlog_engine::index::consume_queue::{INDEX_ENTRY_BYTES, IndexEntry};
 pub use spanlog_engine::options::Options as EngineOptions;

@@ -150,8 +150,10 @@ fn a_root_that_will_be_full_first_limits_the_headroom_and_is_a_problem() {
         return println!("skipped: no permission to mount a file system");
     };
     let options = Options::new().segment_size(1 << 18).max_body(1 << 16).queue_file_size(20_000);
+    // Its files would move to the other disk.
+    let options = options.key_index(false);
     let store = Store::open(cli.path("store"), options.directory(cli.path("log"))).unwrap();
-    let messages = vec![Message::new("web", 0, b"tea").keys(&["a", "b", "c"]); 100];
+    let messages = vec![Message::new("web", 0, b"tea"); 500];
     while store.inspect().unwrap().root_disk.used_ratio < Some(0.76) {
         store.append_many(&messages).unwrap();
         store.wait_indexed().unwrap();

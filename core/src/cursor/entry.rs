@@ -19,7 +19,7 @@ use crate::cursor::pages::{
 };
 use crate::cursor::progress::Detail;
 use crate::cursor::state::{CursorState, encode_settings};
-use crate::cursor::tally::Tally;
+use crate::cursor::tally::{SkippedSums, Tally};
 use crate::cursor::time::CursorTime;
 use crate::cursor::view::CursorView;
 use crate::journal::{Change, Journal};
@@ -48,6 +48,8 @@ pub struct Entry {
     /// Held while dead letters are sent back or purged. Locked before all locks of the store.
     pub redriving: Mutex<()>,
     tally: Mutex<Tally>,
+    /// No other lock of a cursor is taken while it is held.
+    pub skipped: Mutex<SkippedSums>,
     journal: Arc<Journal>,
     state: Mutex<CursorState>,
     /// The key of the settings, with which all other keys begin.
@@ -69,6 +71,7 @@ impl Entry {
             moving: Mutex::default(),
             redriving: Mutex::default(),
             tally: Mutex::default(),
+            skipped: Mutex::default(),
             journal,
             state: Mutex::new(state),
             settings_key: format!("{topic}/{name}"),
@@ -142,8 +145,8 @@ impl Entry {
 
     /// Returns what counts and lists the cursor's jobs.
     pub fn view<'a>(&'a self, engine: &'a Engine) -> CursorView<'a> {
-        let Self { topic, name, state, tally, .. } = self;
-        CursorView { engine, topic, name, is_open: self.is_open(), state, tally }
+        let Self { topic, name, state, tally, skipped, .. } = self;
+        CursorView { engine, topic, name, is_open: self.is_open(), state, tally, skipped }
     }
 
     /// Saves the offset before which the dead letters were sent back or purged. `state` is the

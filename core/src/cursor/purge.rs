@@ -22,9 +22,9 @@ use crate::cursor::name::dead_letter_topic;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::{Skipped, Stage};
 use crate::cursor::state::CursorState;
-use crate::cursor::tally::Sum;
+use crate::cursor::tally::{SkippedSums, Sum};
 use crate::cursor::unwritten::{remove_unwritten, send_back_unwritten};
-use crate::cursor::view::{sum_of_only_copied, sum_of_restored};
+use crate::cursor::view::sum_of_only_copied;
 
 /// Where the jobs go that are sent back.
 pub trait Appender {
@@ -136,7 +136,8 @@ impl Cursors {
                 count += sum_of_only_copied(&self.engine, &queue, &ahead)?.messages;
                 count += Sum::of(&self.engine, &queue, new.start.max(bounds.min.get())..new.end)?
                     .messages;
-                count += sum_of_restored(&self.engine, &queue, &progress.lost.offsets)?.messages;
+                let skipped = &progress.lost.offsets;
+                count += SkippedSums::default().sum(&self.engine, &queue, skipped)?.messages;
                 progress.skip(new);
                 if progress.has_lost() {
                     progress.lost = Skipped { is_changed: true, ..Skipped::default() };

@@ -5,10 +5,16 @@ use std::ops::Range;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::engine::damage::is_lasting_damage;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
+use spanlog_engine::read::end_of_lost;
 
 use crate::cursor::letters::Letters;
+
+/// Number of runs of skipped messages whose sums a cursor keeps. A dead disk of 5 TB leaves 5,000
+/// in each queue.
+const MAX_SKIPPED_RUNS: usize = 1 << 18;
 
 /// A number of messages, and the total length of their records.
 #[derive(Clone, Copy, Debug, Default)]
@@ -96,4 +102,64 @@ impl Tally {
         }
         Ok(sum)
     }
+}
+
+/// The sums of the runs of messages that a cursor has skipped.
+#[derive(Debug, Default)]
+pub struct SkippedSums {
+    /// The version of the store's losses, and the start of each range with lasting damage.
+    version: (u64, Vec<Position>),
+    /// By the queue, the first offset and the end of the run.
+    sums: BTreeMap<(u32, u64, u64), Sum>,
+}
+
+impl SkippedSums {
+    /// Returns the sum of the `skipped` messages that are not lost. A poll makes them pending once
+    /// they can be read. Reads the index entries of each run once.
+    pub fn sum(
+        &mut self,
+        engine: &Engine,
+        queue: &ConsumeQueue,
+        skipped: &[Range<u64>],
+    ) -> Result<Sum> {
+        if skipped.is_empty() {
+            return Ok(Sum::default());
+        }
+        let mut version = (engine.losses_version(), Vec::new());
+        version.1.extend(engine.log().damage().ranges().iter().map(|range| range.positions.start));
+        version.1.retain(|&start| is_lasting_damage(engine, start));
+        if self.version != version || self.sums.len() > MAX_SKIPPED_RUNS {
+            *self = Self { version, sums: BTreeMap::new() };
+        }
+        let bounds = queue.bounds();
+        let mut total = Sum::default();
+        for run in skipped {
+            let end = run.end.min(bounds.max.get());
+            let start = run.start.max(bounds.min.get()).min(end);
+            let sum = match self.sums.get(&(queue.id(), start, end)) {
+                Some(&sum) => sum,
+                None => sum_of_awaited(engine, queue, start..end)?,
+            };
+            self.sums.insert((queue.id(), start, end), sum);
+            total = total.plus(sum);
+        }
+        Ok(total)
+    }
+}
+
+fn sum_of_awaited(engine: &Engine, queue: &ConsumeQueue, offsets: Range<u64>) -> Result<Sum> {
+    let reader = engine.log().reader();
+    let from = end_of_lost(&reader, queue, offsets.clone())?;
+    let mut sum = Sum::default();
+    queue.visit(QueueOffset::new(from), QueueOffset::new(offsets.end), &mut |_, entry| {
+        if let Some(entry) = entry
+            && !entry.is_filler()
+            && !entry.is_placeholder()
+            && reader.lost_range(entry.position).is_none()
+            && !is_lasting_damage(engine, entry.position)
+        {
+            sum = sum.plus(Sum { messages: 1, bytes: entry.size.into() });
+        }
+    })?;
+    Ok(sum)
 }

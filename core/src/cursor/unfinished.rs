@@ -20,7 +20,6 @@ use crate::cursor::moved::{Piece, copies, missing_records};
 use crate::cursor::name::{dead_letter_topic, is_dead_letter_topic};
 use crate::cursor::progress::Progress;
 use crate::cursor::state::CursorState;
-use crate::cursor::view::sum_of_restored;
 
 /// The cursors that existed at one time. Measuring them keeps nobody from opening another one.
 #[derive(Debug)]
@@ -44,7 +43,7 @@ pub struct UnfinishedJobs {
     pub copies: Vec<Range<u64>>,
     /// The length of the earlier ones that were skipped because they are offline or damaged.
     pub awaited_bytes: u64,
-    /// The number of those and of the moved jobs in gaps of the queue, whose entries were read.
+    /// The number of their runs, and of the moved jobs in gaps of the queue.
     pub visited: usize,
 }
 
@@ -190,9 +189,10 @@ impl<'a> Unfinished<'a> {
             let at = skipped.partition_point(|offsets| offsets.end <= *offset);
             skipped.get(at).is_none_or(|offsets| *offset < offsets.start)
         });
-        let awaited = sum_of_restored(engine, queue, &skipped)?;
-        jobs.awaited_bytes = awaited.bytes;
-        jobs.visited += awaited.messages as usize;
+        if let Some((entry, _)) = self.cursors.first() {
+            jobs.awaited_bytes = entry.skipped.lock().sum(engine, queue, &skipped)?.bytes;
+            jobs.visited += skipped.len();
+        }
         Ok(jobs)
     }
 }

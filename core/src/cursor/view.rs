@@ -9,11 +9,10 @@ use std::ops::Range;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::engine::damage::is_lasting_damage;
 use spanlog_engine::engine::losses::has_had_losses;
 use spanlog_engine::error::{Error, Result};
 use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
-use spanlog_engine::read::{Batch, ReadLimits, copy_overhead, end_of_lost, read_queue};
+use spanlog_engine::read::{Batch, ReadLimits, copy_overhead, read_queue};
 
 use crate::cursor::awaited::first_awaited;
 use crate::cursor::jobs::{JobCounts, JobReport, JobState};
@@ -27,7 +26,7 @@ use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::{Progress, Stage};
 use crate::cursor::report::{CursorQueue, CursorReport, Lag};
 use crate::cursor::state::CursorState;
-use crate::cursor::tally::{Sum, Tally};
+use crate::cursor::tally::{SkippedSums, Sum, Tally};
 use crate::cursor::time::NEVER;
 
 /// Number of pending messages of a queue whose lengths are looked up.
@@ -45,6 +44,8 @@ pub struct CursorView<'a> {
     pub state: &'a Mutex<CursorState>,
     /// Locked before the state.
     pub tally: &'a Mutex<Tally>,
+    /// Locked after both.
+    pub skipped: &'a Mutex<SkippedSums>,
 }
 
 /// What a report needs of the progress in a queue.
@@ -224,7 +225,7 @@ impl CursorView<'_> {
                 floor = floor.min(awaited);
             }
             self.omit_lost(&mut excerpt, queue)?;
-            let restored = sum_of_restored(self.engine, queue, &excerpt.lost)?;
+            let restored = self.skipped.lock().sum(self.engine, queue, &excerpt.lost)?;
             let copied = sum_of_only_copied(self.engine, queue, &excerpt.ahead)?;
             let waiting =
                 tally.undelivered(self.engine, queue, excerpt.next)?.plus(restored).plus(copied);
@@ -561,29 +562,6 @@ pub fn sum_of_only_copied(engine: &Engine, queue: &ConsumeQueue, moved: &[Piece]
     }
     if sum.messages > 0 {
         sum.bytes = sum.bytes.saturating_sub(sum.messages * copy_overhead(engine));
-    }
-    Ok(sum)
-}
-
-/// Returns the skipped messages that are not lost. A poll makes them pending once they can be read.
-pub fn sum_of_restored(engine: &Engine, queue: &ConsumeQueue, lost: &[Range<u64>]) -> Result<Sum> {
-    let reader = engine.log().reader();
-    let bounds = queue.bounds();
-    let mut sum = Sum::default();
-    for lost in lost {
-        let end = lost.end.min(bounds.max.get());
-        let start = lost.start.max(bounds.min.get()).min(end);
-        let from = end_of_lost(&reader, queue, start..end)?;
-        queue.visit(QueueOffset::new(from), QueueOffset::new(end), &mut |_, entry| {
-            if let Some(entry) = entry
-                && !entry.is_filler()
-                && !entry.is_placeholder()
-                && reader.lost_range(entry.position).is_none()
-                && !is_lasting_damage(engine, entry.position)
-            {
-                sum = sum.plus(Sum { messages: 1, bytes: entry.size.into() });
-            }
-        })?;
     }
     Ok(sum)
 }

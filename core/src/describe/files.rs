@@ -277,6 +277,9 @@ fn catalogue(mut element: Element, bytes: &[u8]) -> Option<Element> {
         let positions = format!("positions {} to {}", file.begin, file.end);
         element.add("file", format!("{}: next entry {}, {positions}", file.number, file.count));
         element.add("store_ms", format!("{} to {}", file.low_ms, file.high_ms));
+        if let Some(&id) = catalogue.moved.get(&file.number) {
+            element.add("directory", id);
+        }
     }
     Some(element)
 }

@@ -226,11 +226,12 @@ impl Store {
 
     /// Writes the files that a RocketMQ broker needs to deliver exactly the delayed messages that
     /// are still parked, stops delivering, and releases the space that is reserved for moving
-    /// them. Close the store afterwards.
+    /// them. Files of the key index return to the root. Close the store afterwards.
     ///
     /// # Errors
     /// `Invalid` if the store is shared, and `Offline` if a directory is missing, or may still
-    /// have reserved space or segment files that are not a part of the log.
+    /// have reserved space or segment files that are not a part of the log. `Full` if the root has
+    /// no room for the key index.
     /// Otherwise as [`Store::append_durable`] and [`Store::read`].
     pub fn hand_over(&self) -> Result<()> {
         if self.is_shared() {

@@ -175,7 +175,7 @@ pub struct Inspection {
     pub capacity_bytes: Option<u64>,
     /// The time since the moment that the last complete backup has copied, if one was made.
     pub backup_age_ms: Option<u64>,
-    /// The part of `store_bytes` that the entries of the indexes take. They are in the root.
+    /// The part of `store_bytes` that the entries of the indexes take in the root.
     pub index_bytes: u64,
     /// The disk of the root. It has no segments, unless a directory has the same `device`.
     pub root_disk: DirectoryReport,

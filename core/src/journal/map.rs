@@ -83,6 +83,16 @@ pub struct Journal {
     /// durably.
     updates: AtomicU64,
     flushed_updates: AtomicU64,
+    /// Only used in a store opened read-only. Held while the file is checked.
+    pub(super) last_check: Mutex<Option<FileCheck>>,
+}
+
+/// What a check of the whole file has found.
+#[derive(Debug)]
+pub(super) struct FileCheck {
+    pub damage: Option<String>,
+    /// The steady time before which no other check begins, in milliseconds.
+    pub valid_until_ms: i64,
 }
 
 impl Journal {
@@ -103,6 +113,7 @@ impl Journal {
             first_term: AtomicU64::new(0),
             updates: AtomicU64::new(0),
             flushed_updates: AtomicU64::new(0),
+            last_check: Mutex::default(),
         }
     }
 

@@ -9,12 +9,16 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{discard, is_unreadable, with_remedy};
 use spanlog_engine::log::LogState;
 
+use crate::journal::content::ENDLESS;
 use crate::journal::format::Moment;
-use crate::journal::map::Journal;
-use crate::journal::reading::{LOST_CHANGES, find_damage};
+use crate::journal::map::{FileCheck, Journal};
+use crate::journal::reading::{LOST_CHANGES, describe_damage, load_file};
 use crate::journal::records::{DAMAGED, awaits_peers};
 use crate::journal::state::{State, end_of_log, journal_path};
 use crate::options::Options;
+
+/// The rate at which the reports of a read-only store check the state at most.
+const CHECKED_BYTES_PER_SECOND: usize = 512 << 10;
 
 impl Journal {
     /// Opens the journal, and makes it agree with the log. If its file is bad, the store can still
@@ -123,10 +127,8 @@ impl Journal {
 
     /// Returns why the map cannot be used or lacks durable changes, if that is so.
     pub fn damage(&self) -> Option<String> {
-        let engine = &self.engine;
-        let found = if engine.options().read_only {
-            let path = journal_path(engine.root());
-            match find_damage(engine.disk().as_ref(), &path, engine.log().appended()) {
+        let found = if self.engine.options().read_only {
+            match self.check_file() {
                 // That is no fault of the store.
                 Err(error) if is_denied(&error) || is_out_of_resources(&error) => return None,
                 found => found,
@@ -137,6 +139,28 @@ impl Journal {
             return None;
         };
         found.unwrap_or_else(|error| Some(error.to_string()))
+    }
+
+    /// In a store opened read-only: looks for damage in the file, unless it is long and was read
+    /// a moment ago.
+    fn check_file(&self) -> Result<Option<String>> {
+        let engine = &self.engine;
+        let mut last = self.last_check.lock();
+        if let Some(check) = &*last
+            && engine.clock().steady_ms() < check.valid_until_ms
+        {
+            return Ok(check.damage.clone());
+        }
+        let end = Moment { position: engine.log().appended(), ..ENDLESS };
+        let Some(loaded) = load_file(engine.disk().as_ref(), &journal_path(engine.root()), end)?
+        else {
+            return Ok(None);
+        };
+        let damage = describe_damage(&loaded);
+        let seconds = (loaded.content.image_bytes() / CHECKED_BYTES_PER_SECOND) as u64;
+        let valid_until_ms = engine.clock().steady_ms().saturating_add_unsigned(1000 * seconds);
+        *last = Some(FileCheck { damage: damage.clone(), valid_until_ms });
+        Ok(damage)
     }
 
     /// Ends the reports about changes that were lost.

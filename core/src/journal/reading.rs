@@ -93,17 +93,20 @@ pub fn read_remaining_bytes(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u
 /// # Errors
 /// As [`read_file`].
 pub fn find_damage(disk: &dyn Disk, path: &Path, end: Position) -> Result<Option<String>> {
-    let Some(loaded) = load_file(disk, path, Moment { position: end, ..ENDLESS })? else {
-        return Ok(None);
-    };
+    let loaded = load_file(disk, path, Moment { position: end, ..ENDLESS })?;
+    Ok(loaded.as_ref().and_then(describe_damage))
+}
+
+/// Like [`find_damage`], for a file that was loaded.
+pub(super) fn describe_damage(loaded: &Loaded) -> Option<String> {
     if loaded.content.values().get(DAMAGED).is_some() {
-        return Ok(Some(LOST_CHANGES.to_owned()));
+        return Some(LOST_CHANGES.to_owned());
     }
     let effect = match loaded.remains {
         Some(_) => "its changes there are lost, unless the log has them",
         None => "the next opening corrects that",
     };
-    Ok(loaded.corrupt_at.map(|at| format!("the journal is corrupt at byte {at}: {effect}")))
+    loaded.corrupt_at.map(|at| format!("the journal is corrupt at byte {at}: {effect}"))
 }
 
 /// Returns the last values in the file at `path`, or none if it does not exist. It may be open.

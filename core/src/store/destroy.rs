@@ -1,5 +1,6 @@
 //! Deletion of a store: removes its own files from all its directories, and no others.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use spanlog_engine::directory::{
@@ -11,6 +12,7 @@ use spanlog_engine::directory::{
 use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{DESTROYING, FileKind, LOCK, StoreFile, private_dir, with_remedy};
+use spanlog_engine::maintenance::cleaner::remove_moved_keys;
 use spanlog_engine::options::Role;
 use spanlog_engine::recovery::condemn_log;
 
@@ -205,6 +207,7 @@ fn remove_segments(disk: &dyn Disk, dir: &Path) -> Result<()> {
             disk.remove(&dir.join(entry.name))?;
         }
     }
+    remove_moved_keys(disk, dir, &BTreeSet::new())?;
     remove_segment_reserve(disk, dir)
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use spanlog_engine::directory::retention::Move;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::LogState;
+use spanlog_engine::maintenance::cleaner::drain_key_file;
 use spanlog_engine::maintenance::loss::why_still_needed;
 use spanlog_engine::maintenance::mover::MoveReport;
 use spanlog_engine::options::Role;
@@ -29,6 +30,8 @@ impl LocalStore {
         }
         self.set_role(path, Role::Draining)?;
         self.wait_for_moves(|| self.mover.is_drained(directory.id, &directory.path))?;
+        // One at a time, so that retention continues.
+        while self.cleaner.between_deletions(|| drain_key_file(&self.engine, &directory))? {}
         match why_still_needed(&self.engine, &directory) {
             Some(text) => Err(Error::new(ErrorKind::Offline, text).at(&directory.path)),
             None => Ok(()),

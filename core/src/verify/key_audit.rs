@@ -3,7 +3,7 @@
 //!
 //! Entries are in log order. Each file is therefore read once while the log is read.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use spanlog_engine::files::segment::{Budget, is_filler};
 use spanlog_engine::index::checkpoint::decode_catalogue;
 use spanlog_engine::index::key_index::{
     Catalogue, FileScan, INDEX_HEADER_BYTES, IndexFile, KeyEntry, KeyIndexStorage, Summary,
-    hash_record, index_files, index_name,
+    hash_record, index_files, index_name, missing_moved_files,
 };
 use spanlog_engine::record::MessageView;
 use spanlog_engine::recovery::Survey;
@@ -39,6 +39,8 @@ pub(super) struct KeyAudit {
     storage: KeyIndexStorage,
     /// The remaining files, oldest first.
     files: VecDeque<Summary>,
+    /// See [`Catalogue::moved`].
+    moved: BTreeMap<u64, u64>,
     scan: Option<FileScan>,
     /// Every key of the records in this range needs an entry.
     covered: Range<u64>,
@@ -59,6 +61,7 @@ impl KeyAudit {
             disk: Arc::clone(&survey.disk),
             budget: Budget::new(2),
             dir: survey.keys_dir(),
+            directories: Some(Arc::clone(&survey.directories)),
             shape: survey.shape(None)?,
             access: Access::Read,
         };
@@ -72,6 +75,7 @@ impl KeyAudit {
         let mut audit = Self {
             storage,
             files: VecDeque::new(),
+            moved: BTreeMap::new(),
             scan: None,
             covered: 0..0,
             is_foreign,
@@ -103,8 +107,14 @@ impl KeyAudit {
         self.covered = 0..catalogue.position.get();
         let found = index_files(self.storage.disk.as_ref(), &self.storage.dir)?;
         let last = catalogue.files.last().map(|file| file.number);
+        self.moved.clone_from(&catalogue.moved);
+        let missing = missing_moved_files(&self.storage, catalogue);
         for &summary in &catalogue.files {
-            let exists = found.contains(&(summary.number, catalogue.shape.file_len()));
+            let exists = if self.moved.contains_key(&summary.number) {
+                !missing.contains(&summary.number)
+            } else {
+                found.contains(&(summary.number, catalogue.shape.file_len()))
+            };
             let is_expired = summary.end < report.start() && Some(summary.number) != last;
             if exists {
                 self.files.push_back(summary);
@@ -143,9 +153,17 @@ impl KeyAudit {
         Ok(())
     }
 
+    /// Returns the file that `summary` describes, unless its directory was removed.
+    fn file(&self, summary: Summary) -> Option<IndexFile> {
+        IndexFile::full(&self.storage, summary, self.moved.get(&summary.number).copied())
+    }
+
     /// Returns a finding about some bytes of an index file.
     fn finding(&self, number: u64, bytes: Range<u64>, text: &str) -> Finding {
-        let path = self.storage.dir.join(index_name(number));
+        let path = match self.file(Summary::empty(number)) {
+            Some(file) => file.path().to_owned(),
+            None => self.storage.dir.join(index_name(number)),
+        };
         Finding::new(FindingKind::Key, path, text).with_bytes(bytes).damage_if(self.is_reliable)
     }
 
@@ -295,7 +313,11 @@ impl KeyAudit {
         }
         while self.scan.is_none() {
             let Some(known) = self.files.pop_front() else { return Ok(()) };
-            let file = IndexFile::existing(&self.storage, known, true);
+            // The check of the directories reports one that is offline.
+            let Some(file) = self.file(known).filter(|file| !file.is_offline()) else {
+                self.covered.start = self.covered.start.max(known.end.get() + 1);
+                continue;
+            };
             match FileScan::new(file) {
                 Ok(scan) => {
                     if self.is_foreign {

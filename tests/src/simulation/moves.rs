@@ -6,7 +6,6 @@ use std::path::PathBuf;
 
 use spanlog::config::Role;
 use spanlog::embedding::Task;
-use spanlog::internal::SEGMENT_RESERVE;
 use spanlog::report::SegmentReport;
 use spanlog::{ErrorKind, Position};
 
@@ -99,7 +98,7 @@ pub fn duplicate_names(world: &World) -> BTreeSet<OsString> {
     for dir in &world.dirs {
         for (path, _) in files(world.mem.as_ref(), dir) {
             let name = path.strip_prefix(dir).expect("the file is in the directory").as_os_str();
-            let is_segment = path.extension().is_none() && !path.ends_with(SEGMENT_RESERVE);
+            let is_segment = path.extension().is_none() && path.parent() == Some(dir);
             if is_segment && !seen.insert(name.to_owned()) {
                 duplicates.insert(name.to_owned());
             }

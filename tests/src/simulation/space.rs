@@ -1,5 +1,6 @@
 //! A store that runs out of space, the jobs that it must keep, and the space that it gives back.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use spanlog::config::Thresholds;
@@ -138,15 +139,17 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
     for dir in &world.dirs {
         segments.extend(files(world.mem.as_ref(), dir));
     }
-    ensure!(Space, segments.len() == 1, "segments are left: {segments:?}");
     let root = world.root.clone();
+    let key_files = key_files(world);
+    segments.retain(|file| !key_files.contains(file));
+    ensure!(Space, segments.len() == 1, "segments are left: {segments:?}");
     let mut saved = files(world.mem.as_ref(), &root.join(".spanlog/saved"));
     for dir in &world.dirs {
         saved.extend(files(world.mem.as_ref(), &dir.with_extension("aside")));
     }
     ensure!(Space, saved.is_empty(), "saved files are left: {saved:?}");
     let mut expired = Vec::new();
-    for (path, _) in files(world.mem.as_ref(), &root.join("index")) {
+    for (path, _) in key_files {
         let header = world.mem.read(&path)?.unwrap_or_default();
         // The position of the last record with an entry (`FORMAT.md`, the key index).
         if bytes::read_i64(&header, 24).is_none_or(|end| end.unsigned_abs() < start) {
@@ -162,6 +165,15 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
         ensure!(Space, left.is_empty(), "files of a deleted queue are left: {left:?}");
     }
     Ok(())
+}
+
+/// Returns the files of the key index with their lengths, wherever they are.
+fn key_files(world: &World) -> Vec<(PathBuf, u64)> {
+    let mut found = files(world.mem.as_ref(), &world.root.join("index"));
+    for dir in &world.dirs {
+        found.extend(files(world.mem.as_ref(), &dir.join(".spanlog/index")));
+    }
+    found
 }
 
 /// Checks that the store counts at least the space that its disks have given to it.
@@ -183,10 +195,9 @@ fn check_all_files_are_charged(world: &World) -> Checked {
         }
     }
     // Indexes count with their length. The rest of a block matters only in files as short as these.
-    for folder in ["consumequeue", "index"] {
-        for (_, len) in files(world.mem.as_ref(), &world.root.join(folder)) {
-            used = used.saturating_sub(len.next_multiple_of(4096) - len);
-        }
+    let queue_files = files(world.mem.as_ref(), &world.root.join("consumequeue"));
+    for (_, len) in queue_files.into_iter().chain(key_files(world)) {
+        used = used.saturating_sub(len.next_multiple_of(4096) - len);
     }
     let charged = world.owner().metrics()?.store_bytes;
     ensure!(Space, used <= charged, "the disks have {used} bytes, and the store counts {charged}");

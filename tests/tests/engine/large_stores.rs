@@ -1,14 +1,16 @@
 //! Costs that must not grow with the length of the log, or with the load of its disks.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::internal::disk::{Clock, MemDisk};
+use spanlog::embedding::Task;
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::read::{KeyQuery, PropertyFilter};
-use spanlog::{CursorOptions, Message, QueueOffset, ReadLimits, Store};
+use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, bare_options, check, options};
+use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, bare_options, check, open, options};
 
 /// No message gets older than a second before its flush. Without a thread that flushes, the
 /// throttle does not pause a writer but makes it flush, which a test can see without a real clock.
@@ -125,4 +127,76 @@ fn a_read_only_store_lists_no_directory_for_a_new_segment() {
     assert_eq!(disk.count(Operation::List), before);
     assert_eq!(reader.segments().unwrap().len(), store.segments().unwrap().len());
     check(&reader, 0..200);
+}
+
+/// As `cleaning_opens_only_the_queues_of_deleted_messages` of `many_queues.rs`, after reopening.
+#[test]
+fn the_first_deletion_opens_only_the_queues_of_deleted_messages() {
+    const QUEUES: u32 = 300;
+    let options = options().segment_size(128 << 10).key_index(false).max_maps(8);
+    let disk = Arc::new(FaultDisk::new(Arc::new(MemDisk::new())));
+    let store = open(&disk, options.clone()).unwrap();
+    while store.segments().unwrap().len() < 2 {
+        store.append(&Message::new("first", 0, &[0; 30_000])).unwrap();
+    }
+    for queue in 0..QUEUES {
+        store.append(&Message::new("devices", queue, b"21.5")).unwrap();
+    }
+    store.close().unwrap();
+    let store = open(&disk, options).unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    let before = disk.count(Operation::Open);
+    store.trim(store.segments().unwrap()[1].base).unwrap();
+    let opened = disk.count(Operation::Open) - before;
+    assert_eq!(store.bounds("first", 0).unwrap().unwrap().min.get(), 4);
+    assert!(opened < u64::from(QUEUES / 2), "{opened} files were opened");
+}
+
+#[test]
+fn the_inspection_of_a_read_only_store_does_not_read_all_state() {
+    const VALUE_BYTES: usize = 10_000;
+    const COUNT: usize = 100;
+    let machine = Machine::default();
+    let store = machine.open(bare_options().segment_size(4 << 20));
+    for key in 0..COUNT {
+        store.set_state(&key.to_string(), Some(&[7; VALUE_BYTES])).unwrap();
+    }
+    let reader = machine.open(Options::new().read_only(true).background(false));
+    reader.inspect().unwrap();
+    let before = machine.disk.read_bytes();
+    reader.inspect().unwrap();
+    let bytes = (machine.disk.read_bytes() - before) as usize;
+    assert!(bytes < COUNT * VALUE_BYTES / 2, "{bytes} bytes were read");
+    // Damage is still found, only later.
+    store.flush().unwrap();
+    let journal = Path::new(ROOT).join(".spanlog/journal");
+    let content = machine.mem.read(&journal).unwrap().unwrap();
+    for (at, _) in content.chunks(100_000).enumerate() {
+        machine.mem.flip(&journal, 100_000 * at as u64 + 5000, 1).unwrap();
+    }
+    machine.clock.advance(2000);
+    assert!(reader.inspect().unwrap().journal_damage.is_some());
+}
+
+/// Each file of the queue has 20 entries, and only a few stay mapped.
+#[test]
+fn the_report_of_a_cursor_does_not_visit_each_offline_job() {
+    let machine = Machine::default();
+    let store = machine.open(options().segment_size(512 << 10).max_maps(8).key_index(false));
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+    while store.segments().unwrap().len() < 2 {
+        store.append_many(&vec![Message::new(TOPIC, 0, b""); 50]).unwrap();
+    }
+    store.flush().unwrap();
+    machine.shut_down(Path::new("/d0"));
+    machine.probe_after(&store, 60_000);
+    assert!(!cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap().missed().is_empty());
+    let first = store.cursors().unwrap()[0].counts;
+    let before = machine.disk.total();
+    assert_eq!(store.cursors().unwrap()[0].counts, first);
+    let calls = machine.disk.total() - before;
+    assert!(calls < 100, "{calls} calls of the disk");
+    // The jobs no longer count once they are given up.
+    store.remove_directory("/d0").unwrap();
+    assert!(store.cursors().unwrap()[0].counts.ready < first.ready / 2);
 }

@@ -41,6 +41,7 @@ mod missing_disks;
 mod missing_segments;
 mod moments;
 mod moved_jobs;
+mod moved_keys;
 mod moves;
 mod new_queues;
 mod new_root;

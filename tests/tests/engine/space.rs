@@ -312,12 +312,17 @@ fn put_keyed(store: &Store) -> Result<(), Error> {
     Ok(())
 }
 
+/// Likewise for a store without a key index. Consume queues cannot leave the root.
+fn put_unkeyed(store: &Store) -> Result<(), Error> {
+    (0..5).try_for_each(|_| put_keyed(store))
+}
+
 #[test]
 fn indexes_that_fill_the_root_have_the_oldest_segments_deleted() {
     for options in [options(), options().capacity(1 << 30)] {
-        let (disk, store) = with_small_root(options);
+        let (disk, store) = with_small_root(options.key_index(false));
         for _ in 0..400 {
-            put_keyed(&store).unwrap();
+            put_unkeyed(&store).unwrap();
         }
         assert!(!store.deleted_segments().unwrap().is_empty());
         let inspection = store.inspect().unwrap();
@@ -328,17 +333,20 @@ fn indexes_that_fill_the_root_have_the_oldest_segments_deleted() {
 
 #[test]
 fn another_program_that_fills_the_root_has_segments_deleted_only_if_that_helps() {
-    for (batches, helps) in [(10, false), (80, true)] {
-        let (disk, store) = with_small_root(options());
+    for (batches, has_keys, helps) in [(10, false, false), (80, false, true), (80, true, true)] {
+        let (disk, store) = with_small_root(options().key_index(has_keys));
+        let put = if has_keys { put_keyed } else { put_unkeyed };
         for _ in 0..batches {
-            put_keyed(&store).unwrap();
+            put(&store).unwrap();
         }
         store.run(Task::Checkpoint).unwrap();
         let root = Path::new(ROOT);
         let _other = disk.create_reserved(root, disk.space(root).unwrap().available).unwrap();
         store.run(Task::Probe).unwrap();
-        assert_eq!(put_keyed(&store).is_ok(), helps, "{batches}");
-        assert_eq!(store.deleted_segments().unwrap().is_empty(), !helps, "{batches}");
+        assert_eq!(put(&store).is_ok(), helps, "{batches}");
+        // The files of the key index move instead.
+        let deletes = helps && !has_keys;
+        assert_eq!(store.deleted_segments().unwrap().is_empty(), !deletes, "{batches}");
     }
 }
 
@@ -364,16 +372,15 @@ fn no_segment_is_deleted_for_an_index_file_that_would_stay() {
 
 #[test]
 fn deleting_for_the_root_stops_until_its_space_comes_back() {
-    let (disk, store) = with_small_root(options());
+    let (disk, store) = with_small_root(options().key_index(false));
     while store.inspect().unwrap().root_disk.used_ratio < Some(0.8) {
-        put_keyed(&store).unwrap();
+        put_unkeyed(&store).unwrap();
         store.run(Task::Checkpoint).unwrap();
     }
     let before = store.segments().unwrap().len();
     let root = Path::new(ROOT);
-    let mut snapshot = open_all(&disk, &root.join("index"));
-    snapshot.extend(open_all(&disk, &root.join("consumequeue")));
-    fill(|| put_keyed(&store));
+    let snapshot = open_all(&disk, &root.join("consumequeue"));
+    fill(|| put_unkeyed(&store));
     let deleted = store.deleted_segments().unwrap().len();
     assert!(0 < deleted && deleted < before / 3, "{deleted} of {before}");
     drop(snapshot);

@@ -90,7 +90,7 @@ pub(crate) struct Drive {
     /// Counts for this directory. Unlike the drive itself, it does not identify the directory.
     pub(super) disk: Arc<MonitoredDisk>,
     id: u64,
-    pub(super) path: PathBuf,
+    pub(crate) path: PathBuf,
     /// Never held during a call to the disk.
     state: Mutex<State>,
 }
@@ -228,6 +228,11 @@ impl Drive {
     /// Returns true if the directory is online.
     pub(crate) fn is_online(&self) -> bool {
         self.state.lock().health.sickness.is_none()
+    }
+
+    /// Returns true if the directory is offline, and its files cannot be read.
+    pub(crate) fn is_missing(&self) -> bool {
+        self.sickness().is_some_and(|sickness| !sickness.is_readable())
     }
 
     /// Returns true if a call is still running for which nobody waits.
@@ -455,6 +460,18 @@ impl Drive {
             return Err(self.offline_error());
         }
         self.start(work).wait(limit, || true).unwrap_or_else(|| Err(self.offline_error()))
+    }
+
+    /// Like [`Drive::call`], for `work` that only reads. A frozen disk still serves it.
+    pub(crate) fn call_to_read<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        if self.is_unresponsive() {
+            return Err(self.offline_error());
+        }
+        let outcome = self.start(work).wait(CALL_LIMIT, self.read_timeout());
+        outcome.unwrap_or_else(|| Err(self.offline_error()))
     }
 
     /// Checks the directory now. Returns true if its disk hangs.

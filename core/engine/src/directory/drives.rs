@@ -245,12 +245,10 @@ impl Drives {
         id: u64,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let Some(drive) = self.drive(id) else { return work() };
-        if drive.is_unresponsive() {
-            return Err(drive.offline_error());
+        match self.drive(id) {
+            Some(drive) => drive.call_to_read(work),
+            None => work(),
         }
-        let outcome = drive.start(work).wait(CALL_LIMIT, drive.read_timeout());
-        outcome.unwrap_or_else(|| Err(drive.offline_error()))
     }
 
     /// Returns true if directory `id` can be written now, as far as is known.

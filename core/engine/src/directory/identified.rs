@@ -94,8 +94,7 @@ impl Disk for Drive {
 impl Drive {
     /// Returns true if even reading the metadata of the directory would hang.
     pub(super) fn is_unresponsive(&self) -> bool {
-        let Some(sickness) = self.sickness() else { return false };
-        !sickness.is_readable() && self.hangs()
+        self.is_missing() && self.hangs()
     }
 
     /// Returns the disk for a change.

@@ -84,7 +84,7 @@ pub(crate) use cut::{
     apply_cuts, cut_missing, drop_applied_cuts, drop_outdated_cuts, exempt_from_cut,
 };
 pub(crate) use directories::queue_file_len_for;
-pub(crate) use drive::{CALL_LIMIT, Pending, call_limit};
+pub(crate) use drive::{CALL_LIMIT, Drive, Pending, call_limit};
 pub(crate) use following::find_next_segment;
 pub(crate) use inventory::holds_records;
 pub(crate) use leaving::Leaving;

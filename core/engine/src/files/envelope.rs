@@ -63,6 +63,10 @@ pub enum Kind {
     Ancestry = 14,
     /// The time of the last backup.
     LastBackup = 15,
+    /// The files of the key index that are in segment directories.
+    MovedKeys = 16,
+    /// The positions of the first messages of the queues in an offset table.
+    QueueStarts = 17,
 }
 
 /// Returns the envelope of a value.
@@ -96,6 +100,14 @@ pub fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T> {
         Ok((value, [])) if version == VERSION => Ok(value),
         _ => Err(Error::new(ErrorKind::Corrupt, "the body of the envelope is invalid")),
     }
+}
+
+/// Removes the first envelope from `bytes` and returns its value, if it is valid and of this kind.
+pub(crate) fn take<T: DeserializeOwned>(kind: Kind, bytes: &mut &[u8]) -> Option<T> {
+    let envelope = first(bytes)?;
+    let value = decode(kind, envelope).ok()?;
+    *bytes = &bytes[envelope.len()..];
+    Some(value)
 }
 
 /// Returns the envelope at the start of `bytes`, without what follows it. Does not verify it.

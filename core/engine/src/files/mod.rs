@@ -55,6 +55,12 @@ pub(crate) const BATCH_QUEUES: &str = "batchconsumequeue";
 /// The directory of the key index, under the root.
 pub(crate) const KEYS: &str = "index";
 
+/// Returns the folder for the files of the key index that have moved to a segment directory.
+#[must_use]
+pub fn moved_keys_dir(directory: &Path) -> PathBuf {
+    private_dir(directory).join(KEYS)
+}
+
 /// The saved watermarks, under `.spanlog/`.
 pub(crate) const WATERMARKS: &str = "marks";
 

@@ -12,6 +12,7 @@ mod fit;
 mod forced;
 mod forecast;
 mod gain;
+mod key_files;
 mod missing;
 mod moves;
 mod reserve;
@@ -42,6 +43,8 @@ use crate::options::{Options, millis};
 
 pub use forecast::Release;
 pub use gain::{Movable, Occupancy, Oldest, VacateRequest};
+pub use key_files::{drain_key_file, remove_moved_keys};
+pub(crate) use key_files::{forget_key_files, remove_key_files};
 pub use moves::date_record;
 pub use rounds::clean_step;
 pub use state::DeletedSegment;
@@ -291,6 +294,7 @@ impl Cleaner {
         self.check_leading()?;
         self.engine.log.remove_expired_files()?;
         schedule.restart();
+        while key_files::move_next(engine, &mut schedule) {}
         let end = Some(engine.log.appended());
         let mut plan = loop {
             let (plan, holders) = self.plan_with_holds(&options, now_ms, true, Position::ZERO);
@@ -778,7 +782,9 @@ fn end_of(decision: &SegmentDecision) -> Position {
 pub(super) fn trim_derived(engine: &Engine) -> Result<()> {
     let start = engine.log.start();
     engine.queues.remove_before(start)?;
-    engine.keys.remove_before(start).map(drop)
+    engine.keys.remove_before(start)?;
+    key_files::try_remove_strays(engine);
+    Ok(())
 }
 
 fn directory_index(directories: &[Directory], segment: &Segment) -> usize {

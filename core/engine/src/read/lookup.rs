@@ -8,13 +8,14 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
+use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
-use crate::engine::background::Checkpointer;
+use crate::engine::background::{Checkpointer, read_catalogue};
 use crate::engine::damage::{is_bad_sector_of_index, is_lasting_damage};
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
 use crate::index::consume_queue::is_hidden;
-use crate::index::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
+use crate::index::key_index::{IndexFile, KeyChain, KeyKind, Source, hash_record};
 use crate::log::{confirm_damage, corrupt_at, is_damage_at, skipped_sectors};
 use crate::options::OnDamage;
 use crate::read::{Batch, ReadStatus};
@@ -286,16 +287,17 @@ impl<'a> Finder<'a> {
             return Ok(());
         }
         let hash = self.query.kind.hash(self.topic, self.key);
-        let chain = KeyIndex::chain(file, hash);
         let end = self.batch.reader.end();
-        let Some(mut chain) = self.record_corruption(chain)? else {
-            // If the file was deleted because the index is rebuilt, its records still exist.
-            let covered = summary.begin.max(start)..end.min(summary.end + 1);
-            return if covered.is_empty() { Ok(()) } else { self.search_log(covered) };
+        let mut chain = match KeyChain::of(file, hash) {
+            Ok(chain) => chain,
+            Err(error) => return self.search_instead_of(file, start, error),
         };
         while !self.is_full() {
-            let next = chain.next();
-            match self.record_corruption(next)? {
+            let next = match chain.next() {
+                Ok(next) => next,
+                Err(error) => return self.search_instead_of(file, start, error),
+            };
+            match next {
                 // The rest of the chain is older.
                 None => break,
                 Some(position) if position < start => break,
@@ -306,7 +308,8 @@ impl<'a> Finder<'a> {
                         continue;
                     }
                     if confirm_damage(&self.engine.log, position).is_none() {
-                        return self.record_corruption(Err(chain.mismatch_error(position)));
+                        self.is_index_damaged = true;
+                        return Err(chain.mismatch_error(position));
                     }
                     self.pass_damage(corrupt_at(&self.batch.reader, position))?;
                 }
@@ -315,14 +318,38 @@ impl<'a> Finder<'a> {
         Ok(())
     }
 
-    /// Sets the flag `is_index_damaged` if the result is an error caused by a damaged index.
-    fn record_corruption<T>(&mut self, outcome: Result<T>) -> Result<T> {
-        if let Err(error) = &outcome
-            && (error.kind() == ErrorKind::Corrupt || is_bad_sector_of_index(self.engine, error))
-        {
-            self.is_index_damaged = true;
+    /// Continues a search after `file` has failed with `error`: in its copy, or in the log.
+    fn search_instead_of(
+        &mut self,
+        file: &Arc<IndexFile>,
+        start: Position,
+        error: Error,
+    ) -> Result<()> {
+        let engine = self.engine;
+        if is_out_of_resources(&error) {
+            return Err(error);
         }
-        outcome
+        if let Some(copy) = find_copy(engine, file)? {
+            return self.search_file(&copy, start);
+        }
+        if needs_rebuild(engine, file, &error) {
+            self.is_index_damaged = true;
+            return Err(error);
+        }
+        let is_absent = matches!(error.kind(), ErrorKind::Gone | ErrorKind::Offline);
+        if file.directory().is_none() && !is_absent {
+            return Err(error);
+        }
+        // If the file was deleted because the index is rebuilt, its records still exist.
+        let summary = file.summary();
+        let covered = summary.begin.max(start)..self.batch.reader.end().min(summary.end + 1);
+        // A dead disk may have had the files for terabytes of the log.
+        let is_long = covered.end.since(covered.start) > engine.disk.limits().replay_bytes;
+        if is_long && !file.is_at_fault(&error) {
+            let text = format!("a file of the key index is on a disk that fails: {error}");
+            return self.tolerate(Error::new(ErrorKind::Offline, text).at(file.path()));
+        }
+        if covered.is_empty() { Ok(()) } else { self.search_log(covered) }
     }
 
     /// Adds the record at `position` if it matches. Returns false if a hash is `expected`, and no
@@ -385,6 +412,28 @@ impl<'a> Finder<'a> {
             ErrorKind::Corrupt if options.on_damage == OnDamage::Skip => Ok(()),
             _ => Err(error),
         }
+    }
+}
+
+/// Returns the file that has replaced `file` in another place, if there is one.
+fn find_copy(engine: &Engine, file: &Arc<IndexFile>) -> Result<Option<Arc<IndexFile>>> {
+    if engine.options.read_only
+        && let Some(catalogue) = read_catalogue(engine)?
+    {
+        engine.keys.follow_move(file, &catalogue);
+    }
+    Ok(engine.keys.copy_of(file))
+}
+
+/// Returns true if the `error` of an index file shows that the index is damaged.
+fn needs_rebuild(engine: &Engine, file: &Arc<IndexFile>, error: &Error) -> bool {
+    match error.kind() {
+        ErrorKind::Corrupt => true,
+        _ if file.directory().is_none() => is_bad_sector_of_index(engine, error),
+        ErrorKind::Offline => {
+            engine.keys.is_writable() && file.is_at_fault(error) && engine.keys.has_file(file)
+        }
+        _ => false,
     }
 }
 

@@ -91,6 +91,7 @@ pub(super) fn key_storage(
         disk: Arc::clone(&survey.disk),
         budget: Arc::clone(&survey.budget),
         dir: survey.keys_dir(),
+        directories: Some(Arc::clone(&survey.directories)),
         shape: survey.shape(catalogue)?,
         access,
     })

@@ -80,7 +80,8 @@ impl Survey {
         let position = offset_table.position;
         let times = offset_table.times.saved();
         let defers = self.can_defer_queues(offset_table);
-        let unopened = if defers { Unopened::Most } else { Unopened::None };
+        let unopened =
+            if defers { Unopened::Most(&offset_table.min_until) } else { Unopened::None };
         match self.queues.resume(&offset_table.queues, self.first_base(), unopened) {
             Err(error) if needs_rebuild(&error) && self.is_overtaken() => {
                 let text = "the writing process has deleted files while the store was being opened";

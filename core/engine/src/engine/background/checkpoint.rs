@@ -17,9 +17,12 @@ use crate::engine::ceilings::{lower_ceilings, renew_ceilings};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
-use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
+use crate::index::checkpoint::{
+    Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue, encode_catalogue,
+};
 use crate::index::consume_queue::{
-    Bounds, IndexEntry, backfill, backfill_end, forget, is_forgotten, release, shorten,
+    Bounds, IndexEntry, backfill, backfill_end, find_min_until, forget, is_forgotten, release,
+    shorten,
 };
 use crate::index::key_index::{Catalogue, Shape};
 use crate::log::{Log, LogState, Purpose};
@@ -48,6 +51,8 @@ enum Occasion {
     /// The files of the queues are replaced. Until the next checkpoint, neither an opening nor a
     /// verification may rely on them.
     Rewriting,
+    /// A file of the key index is moved, which the catalogue has to list.
+    MovingKeys,
 }
 
 impl<'a> Checkpointer<'a> {
@@ -131,7 +136,8 @@ impl<'a> Checkpointer<'a> {
         let (position, last) = engine.indexer.progress();
         let times = engine.queues.times().saved();
         let has_all_keys = engine.log.damage.with_scrub(|scrub| scrub.without_keys.is_empty());
-        let keys = if has_all_keys { engine.keys.begin_sync(clean) } else { None };
+        let at_once = clean || occasion == Occasion::MovingKeys;
+        let keys = if has_all_keys { engine.keys.begin_sync(at_once) } else { None };
         drop(indexing);
         let start = engine.queues.start();
         let backfill = backfill::remaining(&engine.queues);
@@ -152,7 +158,9 @@ impl<'a> Checkpointer<'a> {
             || checkpoints.built_with_gaps()
             || engine.queues.has_lost_file();
         let known = if needs_rebuild { None } else { last };
-        let mut table = OffsetTable { position, start, last: known, queues, times, backfill };
+        let min_until = find_min_until(&engine.queues, &queues);
+        let mut table =
+            OffsetTable { position, start, last: known, queues, times, backfill, min_until };
         if checkpoints.built_with_gaps() && engine.log.status.is(LogState::EndMissing) {
             // Offline records may have later offsets. So the table must not reach the end of the
             // log, or the next opening would append after its offsets.
@@ -197,11 +205,22 @@ impl<'a> Checkpointer<'a> {
         let engine = self.engine;
         engine.keys.sync()?;
         if !engine.checkpoints.built_with_gaps() {
-            let path = private_dir(&engine.root).join(CATALOGUE);
-            engine.disk.replace(&path, &encode_catalogue(catalogue))?;
+            save_catalogue(engine, catalogue)?;
         }
         engine.keys.set_synced(catalogue);
         Ok(())
+    }
+
+    /// Writes a checkpoint with a catalogue of the key index, unless that cannot have one now.
+    pub(crate) fn write_with_keys(mut self) -> Result<()> {
+        self.engine.check_open()?;
+        self.save(Occasion::MovingKeys)
+    }
+
+    /// Calls `change` while no catalogue is written, and the key index is not discarded.
+    pub(crate) fn exclusively<T>(self, change: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.engine.check_open()?;
+        change()
     }
 
     /// Discards a corrupt key index, so that the index step rebuilds it. The lock keeps a
@@ -300,6 +319,20 @@ impl<'a> Checkpointer<'a> {
         let file = self.floors.as_mut().expect("a store that saves offsets is writable");
         directories.write_with_reserve(|| file.write(disk.as_ref(), table))
     }
+}
+
+/// Returns the saved catalogue of the key index, if it is valid.
+pub(crate) fn read_catalogue(engine: &Engine) -> Result<Option<Catalogue>> {
+    let bytes = engine.disk.read(&private_dir(&engine.root).join(CATALOGUE))?;
+    Ok(bytes.as_deref().and_then(decode_catalogue))
+}
+
+/// Replaces it. A full root needs that to get rid of its files. Requires: the checkpoint lock is
+/// held.
+pub(crate) fn save_catalogue(engine: &Engine, catalogue: &Catalogue) -> Result<()> {
+    let path = private_dir(&engine.root).join(CATALOGUE);
+    let bytes = encode_catalogue(catalogue);
+    engine.directories.write_with_reserve(|| engine.disk.replace(&path, &bytes))
 }
 
 /// Calls `write`, which replaces a file that can be rebuilt. Neither a full disk nor a bad file

@@ -23,8 +23,8 @@ mod prepare;
 mod space;
 mod threads;
 
-pub(crate) use checkpoint::is_log_whole;
 pub use checkpoint::{Checkpointer, checkpoint_step, fill_reserved_offsets};
+pub(crate) use checkpoint::{is_log_whole, read_catalogue, save_catalogue};
 pub(crate) use checkpoint::{persist_below, spread_ends, sync_last_name, write_metadata};
 pub use flush::{flush_step, keep_pace};
 pub use index::index_step;

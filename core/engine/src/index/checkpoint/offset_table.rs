@@ -35,6 +35,10 @@ pub struct OffsetTable {
     /// What precedes the minimum offsets, in a new root. It has an envelope of its own.
     #[serde(skip)]
     pub(crate) backfill: Option<Backfill>,
+    /// For each queue: its minimum offset is right while the log starts below this position. Empty
+    /// unless there are many queues. It has an envelope of its own.
+    #[serde(skip)]
+    pub(crate) min_until: Vec<Position>,
 }
 
 impl OffsetTable {
@@ -55,6 +59,7 @@ impl OffsetTable {
             queues,
             times: Times::default(),
             backfill: None,
+            min_until: Vec::new(),
         }
     }
 
@@ -81,11 +86,15 @@ impl OffsetTable {
     /// Encodes the table (`FORMAT.md`, section 9).
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = envelope::encode(Kind::OffsetTable, self);
+        // The table comes last, so that a file that is cut short is corrupt.
+        let mut bytes = Vec::new();
         if let Some(backfill) = &self.backfill {
-            // First, so that a file that is cut short does not hide those messages.
-            bytes.splice(..0, envelope::encode(Kind::Backfill, backfill));
+            bytes.extend(envelope::encode(Kind::Backfill, backfill));
         }
+        if !self.min_until.is_empty() {
+            bytes.extend(envelope::encode(Kind::QueueStarts, &self.min_until));
+        }
+        bytes.extend(envelope::encode(Kind::OffsetTable, self));
         bytes
     }
 
@@ -102,11 +111,14 @@ impl OffsetTable {
 
     /// Decodes a table. Returns `None` if it is corrupt. The log is then replayed.
     #[must_use]
-    pub fn decode(from: &[u8]) -> Option<Self> {
-        let first = envelope::first(from)?;
-        let backfill: Option<Backfill> = envelope::decode(Kind::Backfill, first).ok();
-        let from = if backfill.is_some() { &from[first.len()..] } else { from };
-        let mut table = Self { backfill, ..envelope::decode(Kind::OffsetTable, from).ok()? };
+    pub fn decode(mut from: &[u8]) -> Option<Self> {
+        let backfill = envelope::take(Kind::Backfill, &mut from);
+        let min_until = envelope::take(Kind::QueueStarts, &mut from).unwrap_or_default();
+        let table = envelope::decode(Kind::OffsetTable, from).ok()?;
+        let mut table = Self { backfill, min_until, ..table };
+        if !table.min_until.is_empty() && table.min_until.len() != table.queues.len() {
+            return None;
+        }
         if table.backfill_end() > table.position {
             return None;
         }
@@ -151,7 +163,8 @@ mod tests {
         let run =
             TimeRun { start: Position::new(7), end: Position::new(99), low_ms: -3, high_ms: 5 };
         let times = Times::new(position, 8, vec![run]);
-        OffsetTable { position, start: Position::new(7), last, queues, times, backfill: None }
+        let table = OffsetTable::of_bounds(position, queues);
+        OffsetTable { start: Position::new(7), last, times, ..table }
     }
 
     #[test]
@@ -165,6 +178,17 @@ mod tests {
         assert_eq!(OffsetTable::decode(&jumped.encode()), Some(jumped));
         let none = OffsetTable::of_bounds(Position::ZERO, BTreeMap::new());
         assert_eq!(OffsetTable::decode(&none.encode()), Some(none));
+    }
+
+    #[test]
+    fn the_starts_of_the_queues_precede_the_table() {
+        let mut table = offset_table();
+        table.min_until = vec![Position::new(8), Position::new(9)];
+        let bytes = table.encode();
+        assert_eq!(bytes[..13], *b"SPAN\x11\x01\0\0\0\x03\x02\x08\x09");
+        assert_eq!(OffsetTable::decode(&bytes), Some(table.clone()));
+        table.min_until.pop();
+        assert_eq!(OffsetTable::decode(&table.encode()), None);
     }
 
     #[test]

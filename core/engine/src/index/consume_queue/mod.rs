@@ -36,7 +36,9 @@ pub(crate) use queue::{
     awaits_backfill, backfill, forget, is_forgotten, is_removed, placeholders, release, shorten,
 };
 pub use queues::{Queues, needs_rebuild};
-pub(crate) use queues::{Unopened, discard_files, file_bytes_before, find_corrupt, is_valid_queue};
+pub(crate) use queues::{
+    Unopened, discard_files, file_bytes_before, find_corrupt, find_min_until, is_valid_queue,
+};
 pub use sizes::{Sizes, estimate_bytes, sum_bytes};
 pub use table::QueueRef;
 pub use tags::TagFilter;

@@ -74,8 +74,8 @@ pub struct Queues {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Unopened<'a> {
     None,
-    /// All but a sample.
-    Most,
+    /// All but a sample, with the result of [`find_min_until`].
+    Most(&'a [Position]),
     Listed(&'a BTreeSet<(String, u32)>),
 }
 
@@ -370,20 +370,26 @@ impl Queues {
             let mut queue = unopened(self, &name.0, name.1, *bounds);
             let (is_opened, has_current_min) = match later {
                 Unopened::None => (true, false),
-                Unopened::Most => (at % stride == 0, true),
+                Unopened::Most(_) => (at % stride == 0, true),
                 Unopened::Listed(names) => (!names.contains(name), names.contains(name)),
             };
             if is_opened {
                 self.claim(&name.0)?;
                 queue.open_files(start)?;
             }
-            queue.min_until = AtomicU64::new(if has_current_min { start.get() + 1 } else { 0 });
+            let mut until = if has_current_min { start + 1 } else { Position::ZERO };
+            if let Unopened::Most(saved) = later
+                && let Some(&saved) = saved.get(at)
+            {
+                until = until.max(saved);
+            }
+            queue.min_until = AtomicU64::new(until.get());
             queues.push(queue);
         }
         for queue in queues {
             self.table.insert(queue);
         }
-        self.is_deferred.store(matches!(later, Unopened::Most), Ordering::Release);
+        self.is_deferred.store(matches!(later, Unopened::Most(_)), Ordering::Release);
         Ok(())
     }
 
@@ -669,6 +675,30 @@ fn each_bounds(
         }
     }
     BTreeMap::from_iter(rows)
+}
+
+/// Returns for each of the `saved` bounds up to which start of the log its minimum stays right, if
+/// there are many. The first deletion after an opening would otherwise open all their files.
+pub(crate) fn find_min_until(
+    queues: &Queues,
+    saved: &BTreeMap<(String, u32), Bounds>,
+) -> Vec<Position> {
+    if saved.len() <= queues.few() {
+        return Vec::new();
+    }
+    let mut found = Vec::with_capacity(saved.len());
+    for ((topic, id), bounds) in saved {
+        let mut until = 0;
+        if let Some(queue) = queues.find(topic, *id) {
+            // In this order, because a new minimum is stored before its limit.
+            let latest = queue.min_until.load(Ordering::Acquire);
+            if queue.entry_bounds().min == bounds.min && bounds.min < bounds.max {
+                until = latest;
+            }
+        }
+        found.push(Position::new(until));
+    }
+    found
 }
 
 /// Returns the `known` queues whose files are missing or corrupt, in a log that begins at `start`.

@@ -189,8 +189,14 @@ mod tests {
         let shape = Shape { slots: 10, entries: 1 << 20 };
         let disk = Arc::new(MemDisk::new());
         let budget = Budget::new(8);
-        let storage =
-            KeyIndexStorage { disk, budget, dir: "/index".into(), shape, access: Access::Write };
+        let storage = KeyIndexStorage {
+            disk,
+            budget,
+            dir: "/index".into(),
+            directories: None,
+            shape,
+            access: Access::Write,
+        };
         KeyIndex::open(storage, None, true, Position::ZERO, true).unwrap()
     }
 
@@ -214,7 +220,7 @@ mod tests {
         sources.iter().any(|source| match source {
             crate::index::key_index::Source::Log(_) => false,
             crate::index::key_index::Source::File(file) => {
-                let chain = KeyIndex::chain(file, number as u32).unwrap();
+                let chain = crate::index::key_index::KeyChain::of(file, number as u32);
                 chain.unwrap().next().unwrap() == Some(Position::new(100 * number))
             }
         })

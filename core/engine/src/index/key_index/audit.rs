@@ -32,17 +32,21 @@ pub(crate) fn audit_keys(
         if summary.count <= 1 || summary.end < range.start || range.end <= summary.begin {
             continue;
         }
+        if file.is_offline() {
+            return Ok(None);
+        }
         let outcome = Audit::new(file, summary).and_then(|audit| {
             if range.contains(&summary.begin.max(start())) {
                 audit.check_chains()?;
             }
             audit.collect(range, &mut found)
         });
-        // Retention or a rebuild has deleted it meanwhile.
-        if !index.files().iter().any(|listed| Arc::ptr_eq(listed, file)) {
+        // It was deleted or moved meanwhile.
+        if !index.has_file(file) {
             return Ok(None);
         }
         match outcome {
+            Err(error) if !file.is_at_fault(&error) => return Ok(None),
             Err(error) if is_damage(&error) => return Ok(Some(error)),
             outcome => outcome?,
         }
@@ -72,7 +76,8 @@ struct Audit<'a> {
 
 impl<'a> Audit<'a> {
     fn new(file: &'a IndexFile, summary: Summary) -> Result<Self> {
-        let opened = file.segment.open_as_it_is()?;
+        let segment = Arc::clone(&file.segment);
+        let opened = file.call_to_read(move || segment.open_as_it_is())?;
         if opened.len_bytes() != file.shape.file_len() {
             return Err(file.corrupt(opened.len_bytes(), "the length of the file has changed"));
         }
@@ -160,12 +165,17 @@ impl<'a> Audit<'a> {
 
     fn read_words(&self, range: Range<u64>) -> Result<Vec<u32>> {
         let mut bytes = vec![0; (range.end - range.start) as usize];
-        // The system would first have to write the pages that have changed.
-        if self.file.is_dirty.load(Ordering::Relaxed) {
-            self.opened.read_at(range.start, &mut bytes)?;
-        } else {
-            self.opened.read_uncached(range.start, &mut bytes)?;
-        }
+        let opened = Arc::clone(&self.opened);
+        let is_dirty = self.file.is_dirty.load(Ordering::Relaxed);
+        let bytes = self.file.call_to_read(move || {
+            // The system would first have to write the pages that have changed.
+            if is_dirty {
+                opened.read_at(range.start, &mut bytes)?;
+            } else {
+                opened.read_uncached(range.start, &mut bytes)?;
+            }
+            Ok(bytes)
+        })?;
         Ok(bytes.as_chunks().0.iter().map(|word| u32::from_be_bytes(*word)).collect())
     }
 }

@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::index::key_index::file::{IndexFile, SLOT_BYTES, Words};
 
 /// An index file that is open for one chain.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Opened {
     Mapped(Arc<Map>),
     /// A lookup visits all files, of which a long log has more than can be mapped.
@@ -27,7 +27,7 @@ impl Opened {
 
 /// Follows the chain of a slot. Each step leads to an entry with a lower number, so the chain
 /// always ends, even in a corrupt file.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct KeyChain {
     file: Arc<IndexFile>,
     opened: Opened,
@@ -44,10 +44,18 @@ impl KeyChain {
     /// Returns the chain of `hash` in `file`.
     ///
     /// # Errors
-    /// `Corrupt` if the slot is invalid.
-    pub(super) fn of(file: Arc<IndexFile>, hash: u32) -> Result<Self> {
+    /// `Corrupt` if the slot is invalid. `Gone` or `Offline` if the file was deleted, has moved, or
+    /// is offline.
+    pub(crate) fn of(file: &Arc<IndexFile>, hash: u32) -> Result<Self> {
+        let opened = Arc::clone(file);
+        file.call_to_read(move || Self::open(opened, hash))
+    }
+
+    fn open(file: Arc<IndexFile>, hash: u32) -> Result<Self> {
         let is_full = file.count.load(Ordering::Acquire) >= file.shape.entries;
-        let opened = if is_full && !file.segment.is_cheap_to_map() {
+        // A mapping would keep the space of a file that another process deletes, or its disk busy.
+        let may_map = file.segment.is_writable() && file.segment.is_cheap_to_map();
+        let opened = if is_full && !may_map {
             Opened::Unmapped(file.segment.open_privately()?)
         } else {
             Opened::Mapped(file.segment.map()?)
@@ -69,6 +77,16 @@ impl KeyChain {
     /// # Errors
     /// `Corrupt` if an entry is invalid.
     pub(crate) fn next(&mut self) -> Result<Option<Position>> {
+        if self.file.directory().is_none() || self.next == 0 {
+            return self.advance();
+        }
+        let mut chain = self.clone();
+        let (position, chain) = self.file.call_to_read(move || Ok((chain.advance()?, chain)))?;
+        *self = chain;
+        Ok(position)
+    }
+
+    fn advance(&mut self) -> Result<Option<Position>> {
         while self.next != 0 {
             let number = self.next;
             let entry = self.file.shape.entry_from(self.opened.words(), number)?;

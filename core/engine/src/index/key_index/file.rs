@@ -8,8 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::disk::{Access, Disk, File, Map};
+use crate::directory::{Directories, Drive};
+use crate::disk::{Access, Disk, File, Map, is_pooled};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::moved_keys_dir;
 use crate::files::segment::{Budget, Segment, SegmentLocation};
 use crate::index::key_index::name::index_name;
 use crate::index::key_index::slot_cache::SlotCache;
@@ -26,6 +28,9 @@ pub(super) const BEGIN: u64 = 16;
 pub(super) const END: u64 = 24;
 pub(super) const USED: u64 = 32;
 pub(super) const COUNT: u64 = 36;
+
+/// No segment directory has this id.
+const NO_DIRECTORY: u64 = u64::MAX;
 
 /// Offset of the hash in an entry.
 pub(super) const HASH: u64 = 0;
@@ -233,7 +238,9 @@ pub struct KeyEntry {
 /// An index file. Any number of threads may read while one writes.
 #[derive(Debug)]
 pub struct IndexFile {
-    pub(super) segment: Arc<Segment>,
+    pub(crate) segment: Arc<Segment>,
+    /// The segment directory to which the file has moved, unless it is in the root.
+    drive: Option<Arc<Drive>>,
     pub(super) shape: Shape,
     pub(super) number: u64,
     /// Entries below this number are complete.
@@ -263,9 +270,29 @@ impl IndexFile {
         Self::of(Arc::new(segment), storage.shape, summary, linked)
     }
 
+    /// Returns a full file in the segment directory with the id `directory`, or in the root.
+    /// Returns `None` if the store has no such directory.
+    #[must_use]
+    pub fn full(
+        storage: &KeyIndexStorage,
+        summary: Summary,
+        directory: Option<u64>,
+    ) -> Option<Self> {
+        let Some(id) = directory else { return Some(Self::existing(storage, summary, true)) };
+        let drives = storage.directories.as_ref()?.drives();
+        let drive = drives.drive(id)?;
+        let path = moved_keys_dir(&drive.path).join(index_name(summary.number));
+        let location = SegmentLocation { path, directory: id, ..storage.location(summary.number) };
+        let disk = drives.disk_of(id);
+        let segment = Segment::existing(&disk, &storage.budget, location, Access::Read);
+        let file = Self::of(Arc::new(segment), storage.shape, summary, true);
+        Some(Self { drive: Some(drive), ..file })
+    }
+
     pub(super) fn of(segment: Arc<Segment>, shape: Shape, summary: Summary, linked: bool) -> Self {
         Self {
             segment,
+            drive: None,
             shape,
             number: summary.number,
             count: AtomicU32::new(summary.count),
@@ -279,8 +306,49 @@ impl IndexFile {
         }
     }
 
-    pub(super) fn path(&self) -> &Path {
+    /// Returns the path of the file.
+    #[must_use]
+    pub fn path(&self) -> &Path {
         self.segment.path()
+    }
+
+    /// Returns the id of the segment directory to which the file has moved, if it has.
+    pub(crate) fn directory(&self) -> Option<u64> {
+        self.drive.as_ref().map(|_| self.segment.directory())
+    }
+
+    /// Returns true if the file is in a segment directory that is known to be missing.
+    #[must_use]
+    pub fn is_offline(&self) -> bool {
+        self.drive.as_ref().is_some_and(|drive| drive.is_missing())
+    }
+
+    /// Returns false if the file has failed with `error` because its segment directory fails.
+    pub(crate) fn is_at_fault(&self, error: &Error) -> bool {
+        let Some(drive) = self.drive.clone() else { return true };
+        let segment = Arc::clone(&self.segment);
+        let outcome = match error.kind() {
+            ErrorKind::Corrupt => return true,
+            ErrorKind::Offline => self.call_to_read(move || Ok(!segment.exists()?)),
+            _ => self.call_to_read(move || drive.list(&drive.path).map(|_| drive.is_online())),
+        };
+        !self.is_offline() && outcome.unwrap_or(false)
+    }
+
+    /// Runs `work`, which reads the file. Fails with `Offline` if its segment directory hangs.
+    pub(crate) fn call_to_read<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        match &self.drive {
+            Some(drive) if !is_pooled() => drive.call_to_read(work),
+            _ => work(),
+        }
+    }
+
+    /// Returns a mapping. None remains of a moved file, so that its disk can be unmounted.
+    pub(super) fn map(&self) -> Result<Arc<Map>> {
+        if self.drive.is_some() { self.segment.map_privately() } else { self.segment.map() }
     }
 
     /// Returns the current metadata.
@@ -371,6 +439,8 @@ pub struct KeyIndexStorage {
     pub budget: Arc<Budget>,
     /// `<root>/index`.
     pub dir: PathBuf,
+    /// The segment directories, to which full files may have moved.
+    pub directories: Option<Arc<Directories>>,
     /// The shape of the files.
     pub shape: Shape,
     /// Whether files may be written.
@@ -381,6 +451,6 @@ impl KeyIndexStorage {
     pub(super) fn location(&self, number: u64) -> SegmentLocation {
         let path = self.dir.join(index_name(number));
         let len = self.shape.file_len();
-        SegmentLocation { base: Position::ZERO, len, allocated: len, path, directory: 0 }
+        SegmentLocation { base: Position::ZERO, len, allocated: len, path, directory: NO_DIRECTORY }
     }
 }

@@ -1,5 +1,6 @@
 //! The key index of a store: its files, and how much of the log they cover.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,8 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, RwLock};
-use crate::disk::{Access, Disk, EntryKind, check_access, is_inaccessible, list_if_exists};
-use crate::error::{ErrorKind, Result};
+use crate::disk::{
+    Access, Disk, EntryKind, check_access, is_inaccessible, is_out_of_resources, list_if_exists,
+};
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::moved_keys_dir;
 use crate::index::key_index::active::{Active, ENTRY_CHUNK_BYTES};
 use crate::index::key_index::chain::KeyChain;
 use crate::index::key_index::file::{END, ENTRY_BYTES, IndexFile, KeyIndexStorage, Shape, Summary};
@@ -34,6 +38,10 @@ pub struct Catalogue {
     pub full_ms: i64,
     /// The files, oldest first.
     pub files: Vec<Summary>,
+    /// The ids of the segment directories to which files have moved, by the numbers of the files.
+    /// It has an envelope of its own.
+    #[serde(skip)]
+    pub moved: BTreeMap<u64, u64>,
 }
 
 /// The key index of a store. Any thread may look up keys. One thread at a time adds them.
@@ -53,6 +61,8 @@ pub struct KeyIndex {
     is_native: bool,
     /// The directory may contain index files that are not in the list.
     has_stray_files: AtomicBool,
+    /// So may a segment directory.
+    pub(crate) has_stray_moved_files: AtomicBool,
     /// The files are corrupt, and lookups read the log instead.
     is_corrupt: AtomicBool,
     /// The position of the catalogue that was last written.
@@ -137,6 +147,7 @@ impl KeyIndex {
             full_ms: AtomicI64::new(0),
             is_native,
             has_stray_files: AtomicBool::new(true),
+            has_stray_moved_files: AtomicBool::new(true),
             is_corrupt: AtomicBool::new(false),
             synced: AtomicU64::new(0),
             failed: AtomicBool::new(false),
@@ -145,7 +156,8 @@ impl KeyIndex {
         }
     }
 
-    pub(super) fn files(&self) -> Arc<Vec<Arc<IndexFile>>> {
+    /// Returns the files, oldest first.
+    pub(crate) fn files(&self) -> Arc<Vec<Arc<IndexFile>>> {
         Arc::clone(&self.files.read())
     }
 
@@ -153,6 +165,46 @@ impl KeyIndex {
         let mut files = self.files.write();
         assert!(files.last().is_none_or(|last| last.number < file.number), "files are in order");
         *files = Arc::new(files.iter().cloned().chain([file]).collect());
+    }
+
+    /// Returns the full file that `summary` describes, in a segment directory or in the root.
+    pub(crate) fn file_in(&self, summary: Summary, directory: Option<u64>) -> Option<IndexFile> {
+        let storage = KeyIndexStorage { shape: self.shape(), ..self.storage.clone() };
+        IndexFile::full(&storage, summary, directory)
+    }
+
+    /// Returns true if `file` was neither deleted nor replaced.
+    pub(crate) fn has_file(&self, file: &Arc<IndexFile>) -> bool {
+        self.files().iter().any(|listed| Arc::ptr_eq(listed, file))
+    }
+
+    /// Has lookups use `new`, which is a copy of `old`.
+    pub(crate) fn replace(&self, old: &Arc<IndexFile>, new: IndexFile) {
+        let mut files = self.files.write();
+        if let Some(at) = files.iter().position(|file| Arc::ptr_eq(file, old)) {
+            Arc::make_mut(&mut files)[at] = Arc::new(new);
+        }
+    }
+
+    /// In a read-only store: replaces `file` if the writer's `catalogue` has it in another place.
+    pub(crate) fn follow_move(&self, file: &Arc<IndexFile>, catalogue: &Catalogue) {
+        let known = file.summary();
+        let directory = catalogue.moved.get(&known.number).copied();
+        let is_same = |one: &&Summary| (one.number, one.begin) == (known.number, known.begin);
+        if directory != file.directory()
+            && catalogue.shape == file.shape
+            && let Some(&summary) = catalogue.files.iter().find(is_same)
+            && let Some(copy) = self.file_in(summary, directory)
+        {
+            self.replace(file, copy);
+        }
+    }
+
+    /// Like [`KeyIndex::remove_stray_files`], for another thread than the one that adds keys.
+    pub(crate) fn remove_stray_files_now(&self) -> Result<()> {
+        let _adding = self.active.lock();
+        self.has_stray_files.store(true, Ordering::Relaxed);
+        self.remove_stray_files()
     }
 
     /// Sets the store time of the last entry in the last full file.
@@ -168,7 +220,7 @@ impl KeyIndex {
         let KeyIndexStorage { disk, dir, .. } = &self.storage;
         let listed = self.files();
         for (number, _) in index_files(disk.as_ref(), dir)? {
-            if listed.iter().all(|file| file.number != number) {
+            if listed.iter().all(|file| file.number != number || file.directory().is_some()) {
                 disk.remove(&self.storage.location(number).path)?;
             }
         }
@@ -199,18 +251,21 @@ impl KeyIndex {
         bytes
     }
 
-    /// Returns the space of the files that are deleted with the log before `start`, in bytes.
+    /// Returns the space of the files in the root that are deleted with the log before `start`, in
+    /// bytes.
     pub(crate) fn file_bytes_before(&self, start: Position) -> u64 {
         let files = self.files();
         let mut bytes = self.full_file_bytes();
         for file in files.iter().rev().skip(1).take_while(|file| file.end() >= start) {
-            bytes = bytes.saturating_sub(file.shape.file_len());
+            if file.directory().is_none() {
+                bytes = bytes.saturating_sub(file.shape.file_len());
+            }
         }
         bytes
     }
 
-    /// Returns the space of all files but the last one, in bytes. It lists them, because a
-    /// read-only store does not know the files of a running writer.
+    /// Returns the space of all files in the root but the last one, in bytes. It lists them,
+    /// because a read-only store does not know the files of a running writer.
     pub(crate) fn full_file_bytes(&self) -> u64 {
         let KeyIndexStorage { disk, dir, .. } = &self.storage;
         let mut files = index_files(disk.as_ref(), dir).unwrap_or_default();
@@ -279,18 +334,6 @@ impl KeyIndex {
         sources
     }
 
-    /// Returns the records with this hash in a file, newest first. Returns `None` if the file was
-    /// deleted together with its part of the log.
-    ///
-    /// # Errors
-    /// `Corrupt` if the slot of the hash is invalid.
-    pub(crate) fn chain(file: &Arc<IndexFile>, hash: u32) -> Result<Option<KeyChain>> {
-        match KeyChain::of(Arc::clone(file), hash) {
-            Err(error) if matches!(error.kind(), ErrorKind::Gone | ErrorKind::Offline) => Ok(None),
-            chain => chain.map(Some),
-        }
-    }
-
     /// Deletes the files wholly below `start`, the start of the log, except the last file. Returns
     /// their number.
     pub(crate) fn remove_before(&self, start: Position) -> Result<usize> {
@@ -314,7 +357,10 @@ impl KeyIndex {
             *files = Arc::new(kept);
             removed
         };
-        for file in &removed {
+        if removed.iter().any(|file| file.directory().is_some()) {
+            self.has_stray_moved_files.store(true, Ordering::Release);
+        }
+        for file in removed.iter().filter(|file| file.directory().is_none()) {
             file.segment.remove()?;
         }
         Ok(removed.len())
@@ -338,9 +384,14 @@ impl KeyIndex {
         }
         let _adding = self.active.lock();
         let position = self.indexed();
-        let files = self.files().iter().map(|file| file.summary()).collect();
+        let mut files = Vec::new();
+        let mut moved = BTreeMap::new();
+        for file in self.files().iter() {
+            files.push(file.summary());
+            moved.extend(file.directory().map(|id| (file.number, id)));
+        }
         let full_ms = self.full_ms.load(Ordering::Relaxed);
-        Some(Catalogue { position, shape: self.shape(), full_ms, files })
+        Some(Catalogue { position, shape: self.shape(), full_ms, files, moved })
     }
 
     /// Makes all entries durable. A catalogue from [`KeyIndex::begin_sync`] may be written
@@ -386,6 +437,7 @@ impl KeyIndex {
         self.indexed.store(start.get(), Ordering::Release);
         *self.files.write() = Arc::default();
         self.has_stray_files.store(true, Ordering::Relaxed);
+        self.has_stray_moved_files.store(true, Ordering::Release);
         self.set_full_ms(0);
         self.skipped[1].store(0, Ordering::Release);
         self.synced.store(0, Ordering::Relaxed);
@@ -436,25 +488,44 @@ impl KeyIndex {
             && position < self.indexed()
             && !self.skipped().contains(&position)
             && !self.is_stale.load(Ordering::Acquire)
+            && !self.file_at(position).is_some_and(|file| file.is_offline())
     }
 
-    /// Returns true if the index has an entry with this hash for the record at `position`.
+    /// Returns the first file that may have entries for the record at `position`.
+    fn file_at(&self, position: Position) -> Option<Arc<IndexFile>> {
+        let files = self.files();
+        // The last file may have no entries yet.
+        let full = &files[..files.len().saturating_sub(1)];
+        let file = files.get(full.partition_point(|file| file.end() < position))?;
+        if position <= file.end() { Some(Arc::clone(file)) } else { None }
+    }
+
+    /// Returns true if the index has an entry with this hash for the record at `position`, or may
+    /// have one on a disk that fails.
     pub(crate) fn contains(&self, hash: u32, position: Position) -> Result<bool> {
         for file in self.files().iter() {
             let Summary { begin, end, .. } = file.summary();
             if !(begin..=end).contains(&position) {
                 continue;
             }
-            let Some(mut chain) = Self::chain(file, hash)? else { continue };
-            while let Some(found) = chain.next()?
-                && found >= position
-            {
-                if found == position {
-                    return Ok(true);
-                }
+            match contains(file, hash, position) {
+                Ok(false) => {}
+                Err(error) if is_of_failing_disk(file, &error) => return Ok(true),
+                Err(_) if self.copy_of(file).is_some() => return self.contains(hash, position),
+                Err(error) if matches!(error.kind(), ErrorKind::Gone | ErrorKind::Offline) => {}
+                outcome => return outcome,
             }
         }
         Ok(false)
+    }
+
+    /// Returns the copy that has replaced `file`, if there is one.
+    pub(crate) fn copy_of(&self, file: &Arc<IndexFile>) -> Option<Arc<IndexFile>> {
+        let files = self.files();
+        let listed = files.iter().find(|listed| listed.number == file.number)?;
+        let is_copy = listed.directory() != file.directory()
+            && listed.summary().begin == file.summary().begin;
+        if is_copy { Some(Arc::clone(listed)) } else { None }
     }
 
     /// Returns whether the first entry for the position of a record is one of its own, if there is
@@ -468,21 +539,13 @@ impl KeyIndex {
 
     /// Returns the hash of the first entry for the record at `position`, if there is one.
     pub(crate) fn hash_at(&self, position: Position) -> Result<Option<u32>> {
-        let files = self.files();
-        let Some(file) = files.iter().find(|file| position <= file.end()) else { return Ok(None) };
-        let map = file.segment.map()?;
-        let mut numbers = 1..file.summary().count;
-        let mut hash = None;
-        while !numbers.is_empty() {
-            let entry = file.entry(&map, numbers.start.midpoint(numbers.end))?;
-            if entry.position < position.get() {
-                numbers.start = entry.number + 1;
-            } else {
-                numbers.end = entry.number;
-                hash = (entry.position == position.get()).then_some(entry.hash);
-            }
+        let Some(file) = self.file_at(position) else { return Ok(None) };
+        let searched = Arc::clone(&file);
+        match file.call_to_read(move || hash_at(&searched, position)) {
+            Err(error) if is_of_failing_disk(&file, &error) => Ok(None),
+            Err(_) if self.copy_of(&file).is_some() => self.hash_at(position),
+            outcome => outcome,
         }
-        Ok(hash)
     }
 
     /// Records that `catalogue` was written.
@@ -490,6 +553,39 @@ impl KeyIndex {
         debug_assert!(catalogue.position <= self.indexed(), "a catalogue covers only added keys");
         self.synced.store(catalogue.position.get(), Ordering::Relaxed);
     }
+}
+
+fn contains(file: &Arc<IndexFile>, hash: u32, position: Position) -> Result<bool> {
+    let mut chain = KeyChain::of(file, hash)?;
+    while let Some(found) = chain.next()?
+        && found >= position
+    {
+        if found == position {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn hash_at(file: &IndexFile, position: Position) -> Result<Option<u32>> {
+    let map = file.map()?;
+    let mut numbers = 1..file.summary().count;
+    let mut hash = None;
+    while !numbers.is_empty() {
+        let entry = file.entry(&map, numbers.start.midpoint(numbers.end))?;
+        if entry.position < position.get() {
+            numbers.start = entry.number + 1;
+        } else {
+            numbers.end = entry.number;
+            hash = (entry.position == position.get()).then_some(entry.hash);
+        }
+    }
+    Ok(hash)
+}
+
+/// Returns true if `file` has moved to a disk that has caused the `error`.
+fn is_of_failing_disk(file: &IndexFile, error: &Error) -> bool {
+    !is_out_of_resources(error) && !file.is_at_fault(error)
 }
 
 fn pack(shape: Shape) -> u64 {
@@ -523,9 +619,15 @@ fn listed_files(
 ) -> Result<Option<Vec<Arc<IndexFile>>>> {
     let mut files = Vec::new();
     let last = catalogue.files.last().map(|file| file.number);
+    let missing = missing_moved_files(storage, catalogue);
     for &summary in &catalogue.files {
-        let stat = storage.disk.stat(&storage.location(summary.number).path)?;
-        let is_whole = stat.is_some_and(|stat| stat.len == storage.shape.file_len());
+        let directory = catalogue.moved.get(&summary.number).copied();
+        let is_whole = if directory.is_some() {
+            !missing.contains(&summary.number)
+        } else {
+            let stat = storage.disk.stat(&storage.location(summary.number).path)?;
+            stat.is_some_and(|stat| stat.len == storage.shape.file_len())
+        };
         if !is_whole && summary.end < start && Some(summary.number) != last {
             // The file was deleted with its part of the log after the catalogue was written.
             continue;
@@ -536,6 +638,11 @@ fn listed_files(
                 summary.number
             );
             return Ok(None);
+        }
+        if directory.is_some() {
+            let Some(file) = IndexFile::full(storage, summary, directory) else { return Ok(None) };
+            files.push(Arc::new(file));
+            continue;
         }
         // Entries are added only to the last file.
         let is_full = Some(summary.number) != last;
@@ -550,6 +657,26 @@ fn listed_files(
         files.push(Arc::new(file));
     }
     Ok(Some(files))
+}
+
+/// Returns the numbers of the moved files that are known to be missing or to have another length.
+/// Those on a disk that fails may return.
+#[must_use]
+pub fn missing_moved_files(storage: &KeyIndexStorage, catalogue: &Catalogue) -> BTreeSet<u64> {
+    let mut missing: BTreeSet<_> = catalogue.moved.keys().copied().collect();
+    let Some(directories) = &storage.directories else { return missing };
+    for id in catalogue.moved.values().copied().collect::<BTreeSet<_>>() {
+        let Some(drive) = directories.drives().drive(id) else { continue };
+        let listed = Arc::clone(&drive);
+        let found =
+            drive.call_to_read(move || index_files(listed.as_ref(), &moved_keys_dir(&listed.path)));
+        missing.retain(|&number| {
+            let whole = (number, catalogue.shape.file_len());
+            let is_lacking = found.as_ref().is_ok_and(|found| found.binary_search(&whole).is_err());
+            catalogue.moved[&number] != id || is_lacking
+        });
+    }
+    missing
 }
 
 /// Like [`KeyIndex::remove_before`], for files of which only the headers are known.

@@ -38,7 +38,7 @@ pub struct FileScan {
 impl FileScan {
     /// Starts to read a file before its first entry.
     pub fn new(file: IndexFile) -> Result<Self> {
-        let map = file.segment.map()?;
+        let map = file.map()?;
         map.make_resident(0..INDEX_HEADER_BYTES)?;
         Ok(Self {
             begin_ms: map.load_u64(BEGIN_MS)?.cast_signed(),

@@ -12,7 +12,8 @@ const START_MS: i64 = 1_700_000_000_123;
 
 fn storage(disk: &Arc<MemDisk>, access: Access) -> KeyIndexStorage {
     let disk: Arc<dyn Disk> = Arc::clone(disk) as Arc<_>;
-    KeyIndexStorage { disk, budget: Budget::new(8), dir: "/index".into(), shape: SHAPE, access }
+    let budget = Budget::new(8);
+    KeyIndexStorage { disk, budget, dir: "/index".into(), directories: None, shape: SHAPE, access }
 }
 
 fn opened(disk: &Arc<MemDisk>, catalogue: Option<&Catalogue>) -> KeyIndex {
@@ -47,7 +48,7 @@ fn found(index: &KeyIndex, hash: u32) -> Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for source in index.sources(Position::ZERO..index.indexed(), KeyKind::Key) {
         let Source::File(file) = source else { continue };
-        let Some(mut chain) = KeyIndex::chain(&file, hash)? else { continue };
+        let mut chain = KeyChain::of(&file, hash)?;
         while let Some(position) = chain.next()? {
             numbers.push(position.get() / 100);
         }

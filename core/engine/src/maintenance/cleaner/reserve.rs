@@ -13,6 +13,7 @@ use crate::files::segment::{MAPPED_BYTES, Segment};
 use crate::log::LogState;
 use crate::maintenance::cleaner::Cleaner;
 use crate::maintenance::cleaner::gain::Oldest;
+use crate::maintenance::cleaner::key_files::return_key_files;
 use crate::maintenance::cleaner::state::{ReserveState, Schedule};
 
 /// Room in the active segment for the changes of the journal that follow a move, in bytes.
@@ -33,13 +34,16 @@ impl Cleaner {
         }
     }
 
-    /// Releases the reserve until the next opening, because a RocketMQ broker gets the store.
+    /// Leaves only segments in the segment directories until the next opening, because a RocketMQ
+    /// broker gets the store.
     ///
     /// # Errors
-    /// `Closed`, or `Offline` or `Io` if the reserve cannot be removed.
+    /// `Closed`, `Full` if the root has no room for the key index, or `Offline` or `Io` if a file
+    /// cannot be removed.
     pub fn hand_over(&self) -> Result<()> {
         let mut schedule = self.deleting.lock();
         self.engine.check_open()?;
+        return_key_files(&self.engine)?;
         self.release_reserve(&mut schedule)?;
         schedule.reserve = ReserveState::HandedOver;
         SegmentReserve::of(&self.engine.directories).clear_directories()

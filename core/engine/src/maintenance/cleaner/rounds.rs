@@ -1,5 +1,6 @@
 //! When cleaning runs. A round begins every `clean_interval`, and at once when space is short or
-//! the previous round has left work. Each step deletes one segment, or moves records.
+//! the previous round has left work. Each step deletes one segment, or moves records or a file of
+//! the key index.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use crate::base::offsets::Position;
 use crate::engine::background::{Next, Step};
 use crate::error::Result;
 use crate::maintenance::cleaner::state::Schedule;
-use crate::maintenance::cleaner::{Cleaner, is_forced};
+use crate::maintenance::cleaner::{Cleaner, is_forced, key_files};
 use crate::options::millis;
 
 /// Pause after each deleted segment while there is enough space, as in RocketMQ: deleting large
@@ -80,8 +81,8 @@ impl Cleaner {
         Ok(if shortage.is_short() { Next::Again } else { Next::At(now_ms + DELETE_PAUSE_MS) })
     }
 
-    /// Begins a round if there is a reason. Returns true if it has moved records instead of
-    /// selecting segments.
+    /// Begins a round if there is a reason. Returns true if it has moved records or a file instead
+    /// of selecting segments.
     fn begin_round(&self, schedule: &mut Schedule, now_ms: i64) -> bool {
         let shortage = self.engine.directories.shortage();
         let interval = millis(self.engine.policy().clean_interval);
@@ -115,6 +116,10 @@ impl Cleaner {
         self.unfreed();
         self.progress.begin_round();
         self.holds.iter().for_each(|hold| hold.begin_round(self, now_ms));
+        if key_files::move_next(&self.engine, schedule) {
+            schedule.continues = true;
+            return true;
+        }
         self.select(schedule, now_ms)
     }
 

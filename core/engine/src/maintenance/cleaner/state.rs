@@ -45,6 +45,8 @@ pub(crate) struct Schedule {
     /// The end of the log at the last regular round.
     pub(super) round_end: Option<Position>,
     pub(super) reserve: ReserveState,
+    /// The steady time at which a file of the key index last failed to move, in milliseconds.
+    pub(super) key_move_failed_ms: Option<i64>,
 }
 
 /// What is known about the space that is reserved for moves.
@@ -55,7 +57,7 @@ pub(super) enum ReserveState {
     MayExist,
     /// There is none, except in a segment directory that could not be changed.
     Released,
-    /// The same, and none is reserved again.
+    /// The same, and the segment directories get nothing but segments any more.
     HandedOver,
 }
 

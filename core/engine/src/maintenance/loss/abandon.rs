@@ -30,6 +30,7 @@ use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::index::consume_queue::IndexEntry;
 use crate::log::{BadSectors, CopyError, LogState, Purpose, Scan, SegmentCopy, is_following};
+use crate::maintenance::cleaner::{forget_key_files, remove_key_files};
 use crate::maintenance::loss::report::report_losses;
 use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
 
@@ -55,8 +56,12 @@ pub fn remove_directory(
     engine.directories.begin_change()?.remove(
         path,
         |directory| DirectoryRemoval { engine, directory }.detach(was_clean, may_lose),
-        |directory| DirectoryRemoval { engine, directory }.finish(resume),
+        |directory| {
+            remove_key_files(engine, directory);
+            DirectoryRemoval { engine, directory }.finish(resume)
+        },
     )?;
+    forget_key_files(engine);
     try_close_bridges(engine);
     Ok(())
 }

@@ -1,0 +1,337 @@
+//! Moves full files of the key index to the segment directories, so that a small root does not
+//! limit the log (decision 133).
+//!
+//! The copy is durable before the catalogue lists it, and the old file is deleted after that. A
+//! file that the catalogue does not list in its place is a *stray*. All functions that move or
+//! delete files require that the lock `deleting` is held.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::directory::retention::{Directory, Pressure};
+use crate::disk::{Disk, store_dir_exists};
+use crate::engine::Engine;
+use crate::engine::background::{Checkpointer, read_catalogue, save_catalogue};
+use crate::engine::damage::is_bad_sector_of_index;
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::{Segment, SegmentLocation};
+use crate::files::{KEYS, moved_keys_dir, private_dir};
+use crate::index::key_index::{Catalogue, IndexFile, index_files, index_name};
+use crate::log::write_and_compare;
+use crate::maintenance::cleaner::state::{ReserveState, Schedule};
+use crate::options::Role;
+
+/// Time after a failed move in which no other one begins, in milliseconds.
+const PAUSE_MS: u64 = 10_000;
+
+/// Moves one file out of a draining directory, or out of a root that is above `clean`. Returns true
+/// if it has. Also deletes the strays.
+pub(super) fn move_next(engine: &Engine, schedule: &mut Schedule) -> bool {
+    try_remove_strays(engine);
+    let now_ms = engine.clock.steady_ms();
+    let has_failed = schedule.key_move_failed_ms.is_some_and(|ms| ms.abs_diff(now_ms) < PAUSE_MS);
+    if has_failed || schedule.reserve == ReserveState::HandedOver {
+        return false;
+    }
+    let Some((file, target)) = plan_drain(engine).or_else(|| plan_relief(engine)) else {
+        return false;
+    };
+    let Err(error) = move_file(engine, &file, &target) else { return true };
+    log::warn!("cannot move a file of the key index: {error}");
+    schedule.key_move_failed_ms = Some(now_ms);
+    if is_bad_sector_of_index(engine, &error) {
+        rebuild(engine);
+    }
+    false
+}
+
+/// Moves a file out of a draining directory, unless `directory` has none left. Returns true if it
+/// has.
+///
+/// # Errors
+/// `Full` if no other place has room for it, `Closed`, or an error of a disk.
+pub fn drain_key_file(engine: &Engine, directory: &Directory) -> Result<bool> {
+    if engine.keys.files().iter().all(|file| file.directory() != Some(directory.id)) {
+        return Ok(false);
+    }
+    let Some((file, target)) = plan_drain(engine) else {
+        let text = "no other disk has room for the files of the key index in the directory";
+        return Err(Error::new(ErrorKind::Full, text).at(&directory.path));
+    };
+    move_file(engine, &file, &target).map(|()| true)
+}
+
+/// Moves all files back to the root, where a RocketMQ broker looks for them.
+pub(super) fn return_key_files(engine: &Engine) -> Result<()> {
+    let mut moved = engine.keys.files().to_vec();
+    moved.retain(|file| file.directory().is_some());
+    if !moved.is_empty() {
+        engine.probe();
+        let root = root_of(engine);
+        let bytes = moved.len() as u64 * engine.keys.shape().file_len();
+        if is_in_root(engine, &root) && root.pressure_after(bytes) == Pressure::Refuse {
+            let text = format!("the root has no room for {bytes} bytes of the key index");
+            let advice = "link its folder to a larger disk, or turn the option key_index off";
+            let error = Error::new(ErrorKind::Full, text).at(&engine.root.join(KEYS));
+            return Err(error.with_advice(advice));
+        }
+        for file in &moved {
+            move_file(engine, file, &root)?;
+        }
+    }
+    remove_strays(engine)
+}
+
+/// Returns the oldest file in a draining directory, with a place for it.
+fn plan_drain(engine: &Engine) -> Option<(Arc<IndexFile>, Directory)> {
+    let mut draining = engine.directories.all();
+    draining.retain(|row| row.role == Role::Draining && !row.is_missing());
+    let files = engine.keys.files();
+    let file =
+        files.iter().find(|file| draining.iter().any(|row| file.directory() == Some(row.id)))?;
+    let root = root_of(engine);
+    let target = match find_target(engine, &root, Pressure::Force) {
+        Some(target) => target,
+        None if root.has_room(engine.keys.shape().file_len()) => root,
+        None => return None,
+    };
+    Some((Arc::clone(file), target))
+}
+
+/// Returns the oldest full file in a root that is short of space, with a place for it.
+fn plan_relief(engine: &Engine) -> Option<(Arc<IndexFile>, Directory)> {
+    let root = root_of(engine);
+    if root.pressure < Pressure::Clean || !engine.keys.is_writable() {
+        return None;
+    }
+    let start = engine.log.start();
+    let files = engine.keys.files();
+    let (_, full) = files.split_last()?;
+    let file =
+        full.iter().find(|file| file.directory().is_none() && file.summary().end >= start)?;
+    // A disk above `force` loses unexpired segments. Only refused appends are worse.
+    let target = find_target(engine, &root, root.pressure.max(Pressure::Force))?;
+    if is_in_root(engine, &root) { Some((Arc::clone(file), target)) } else { None }
+}
+
+/// Returns the emptiest directory on another disk than the root that stays below `limit` with one
+/// more file.
+fn find_target(engine: &Engine, root: &Directory, limit: Pressure) -> Option<Directory> {
+    let bytes = engine.keys.shape().file_len();
+    let available = |row: &Directory| row.usage.map_or(0, |usage| usage.available_bytes());
+    let mut targets = engine.directories.all();
+    targets.retain(|row| {
+        row.takes_segments
+            && row.device != root.device
+            && available(row) >= bytes
+            && row.pressure_after(bytes) < limit
+            && engine.directories.drives().is_ready(row.id)
+    });
+    targets.into_iter().max_by_key(available)
+}
+
+fn root_of(engine: &Engine) -> Directory {
+    engine.directories.all().pop().expect("the root comes last")
+}
+
+/// Returns false if the folder of the key index is a link to another disk.
+fn is_in_root(engine: &Engine, root: &Directory) -> bool {
+    let folder = engine.root.join(KEYS);
+    matches!(engine.disk.stat(&folder), Ok(Some(stat)) if stat.device == root.device)
+}
+
+/// Moves a full file to `target`, which may be the root.
+fn move_file(engine: &Engine, file: &Arc<IndexFile>, target: &Directory) -> Result<()> {
+    if find_in_catalogue(engine, file)?.is_none() {
+        Checkpointer::new(engine).write_with_keys()?;
+    }
+    let id = if target.is_root { None } else { Some(target.id) };
+    let moved = engine.keys.file_in(file.summary(), id);
+    let (Some(moved), Some(_)) = (moved, find_in_catalogue(engine, file)?) else {
+        let text = "the key index is incomplete, so that its files cannot move yet";
+        return Err(Error::new(ErrorKind::Offline, text).at(file.path()));
+    };
+    let copy = create_copy(engine, &moved, target)?;
+    let outcome = fill_copy(engine, file, &copy).and_then(|()| {
+        Checkpointer::new(engine).exclusively(|| install(engine, file, moved, &copy))
+    });
+    engine.directories.drives().close_unnamed(copy.directory(), copy);
+    try_remove_strays(engine);
+    engine.probe();
+    outcome
+}
+
+/// Returns the saved catalogue if it lists `file` as full, so that the file is durable and final.
+fn find_in_catalogue(engine: &Engine, file: &IndexFile) -> Result<Option<Catalogue>> {
+    let Some(catalogue) = read_catalogue(engine)? else { return Ok(None) };
+    let full = &catalogue.files[..catalogue.files.len().saturating_sub(1)];
+    Ok(if full.contains(&file.summary()) { Some(catalogue) } else { None })
+}
+
+/// Creates a file without a name for the place of `moved`.
+fn create_copy(engine: &Engine, moved: &IndexFile, target: &Directory) -> Result<Arc<Segment>> {
+    let drives = engine.directories.drives();
+    let directory = moved.segment.directory();
+    let len = moved.segment.len_bytes();
+    let disk = if target.is_root { Arc::clone(&engine.disk) } else { drives.disk_of(directory) };
+    let dir = if target.is_root { engine.root.join(KEYS) } else { target.path.clone() };
+    let creator = Arc::clone(&disk);
+    let file = drives.call(directory, move || creator.create(&dir, len))?;
+    let path = moved.path().to_owned();
+    let base = moved.segment.base();
+    let location = SegmentLocation { base, len, allocated: len, path, directory };
+    Ok(Arc::new(Segment::created(&disk, &engine.budget, location, file)))
+}
+
+fn fill_copy(engine: &Engine, file: &IndexFile, copy: &Segment) -> Result<()> {
+    let segment = Arc::clone(&file.segment);
+    let source = file.call_to_read(move || segment.open_privately())?;
+    let step_bytes = engine.disk.limits().step_bytes;
+    for at in (0..copy.len_bytes()).step_by(step_bytes as usize) {
+        // Closing waits for this call.
+        engine.check_open()?;
+        let mut bytes = vec![0; step_bytes.min(copy.len_bytes() - at) as usize];
+        let source = Arc::clone(&source);
+        let bytes = file.call_to_read(move || source.read_at(at, &mut bytes).map(|()| bytes))?;
+        write_and_compare(&engine.directories, copy, at, bytes)?;
+    }
+    Ok(())
+}
+
+/// Gives the `copy` the name of `moved`, and has the index use it instead of `file`. Requires: the
+/// checkpoint lock is held, because a rebuilt index uses the same names.
+fn install(
+    engine: &Engine,
+    file: &Arc<IndexFile>,
+    moved: IndexFile,
+    copy: &Arc<Segment>,
+) -> Result<()> {
+    let keys = &engine.keys;
+    let catalogue = find_in_catalogue(engine, file)?;
+    let Some(mut catalogue) = catalogue.filter(|_| keys.has_file(file)) else { return Ok(()) };
+    let number = file.summary().number;
+    keys.has_stray_moved_files.store(true, Ordering::Release);
+    if let Some(id) = moved.directory() {
+        link_in_directory(engine, id, copy)?;
+        catalogue.moved.insert(number, id);
+    } else {
+        keys.remove_stray_files_now()?;
+        copy.link()?;
+        copy.sync_name()?;
+        catalogue.moved.remove(&number);
+    }
+    save_catalogue(engine, &catalogue)?;
+    keys.replace(file, moved);
+    if file.directory().is_none() { file.segment.remove() } else { Ok(()) }
+}
+
+fn link_in_directory(engine: &Engine, id: u64, copy: &Arc<Segment>) -> Result<()> {
+    let drives = engine.directories.drives();
+    let Some(drive) = drives.drive(id) else {
+        return Err(Error::new(ErrorKind::Offline, "the directory was removed").at(copy.path()));
+    };
+    let copy = Arc::clone(copy);
+    drives.call(id, move || {
+        let folder = moved_keys_dir(&drive.path);
+        store_dir_exists(drive.as_ref(), &private_dir(&drive.path), 1)?;
+        drive.make_dir(&folder)?;
+        store_dir_exists(drive.as_ref(), &folder, 2)?;
+        if drive.stat(copy.path())?.is_some() {
+            drive.remove(copy.path())?;
+        }
+        copy.link()?;
+        // The process that has created the folders may have been killed.
+        folder.ancestors().take(3).try_for_each(|dir| drive.sync_dir(dir))
+    })
+}
+
+/// Like [`remove_strays`], but leaves errors to the next call.
+pub(super) fn try_remove_strays(engine: &Engine) {
+    if let Err(error) = remove_strays(engine) {
+        log::debug!("cannot delete old files of the key index yet: {error}");
+    }
+}
+
+/// Deletes the strays in the segment directories, if there may be any.
+fn remove_strays(engine: &Engine) -> Result<()> {
+    let has_strays = &engine.keys.has_stray_moved_files;
+    if engine.options.read_only || !has_strays.swap(false, Ordering::AcqRel) {
+        return Ok(());
+    }
+    let files = engine.keys.files();
+    let mut outcome = Ok(());
+    for row in engine.directories.registry().directories {
+        let mut kept = BTreeSet::new();
+        for file in files.iter().filter(|file| file.directory() == Some(row.id)) {
+            kept.insert(file.summary().number);
+        }
+        if row.role != Role::ReadOnly {
+            outcome = outcome.and(remove_all_but(engine, &row, kept));
+        }
+    }
+    if outcome.is_err() {
+        has_strays.store(true, Ordering::Release);
+    }
+    outcome
+}
+
+fn remove_all_but(engine: &Engine, directory: &Directory, kept: BTreeSet<u64>) -> Result<()> {
+    let Some(drive) = engine.directories.drives().drive(directory.id) else { return Ok(()) };
+    if !drive.is_ready() {
+        return Err(drive.offline_error());
+    }
+    Arc::clone(&drive).call(move || remove_moved_keys(drive.as_ref(), &drive.path, &kept))
+}
+
+/// Deletes the files of the key index in the segment directory `dir`, except those whose numbers
+/// are `kept`. Also deletes their folder if it becomes empty. Follows no symbolic link.
+pub fn remove_moved_keys(disk: &dyn Disk, dir: &Path, kept: &BTreeSet<u64>) -> Result<()> {
+    let folder = moved_keys_dir(dir);
+    match store_dir_exists(disk, &folder, 2) {
+        Ok(true) => {}
+        Err(error) if error.kind() != ErrorKind::Invalid => return Err(error),
+        Ok(false) | Err(_) => return Ok(()),
+    }
+    for (number, _) in index_files(disk, &folder)? {
+        if !kept.contains(&number) {
+            disk.remove(&folder.join(index_name(number)))?;
+        }
+    }
+    for empty in [folder, private_dir(dir)] {
+        if !disk.list(&empty)?.is_empty() {
+            break;
+        }
+        // Another thread may just have created a temporary file there.
+        drop(disk.remove(&empty));
+    }
+    Ok(())
+}
+
+/// Deletes the files in a directory that has left the store.
+pub(crate) fn remove_key_files(engine: &Engine, directory: &Directory) {
+    if directory.role != Role::ReadOnly
+        && let Err(error) = remove_all_but(engine, directory, BTreeSet::new())
+    {
+        log::debug!("the removed directory may keep files of the key index: {error}");
+    }
+}
+
+/// Rebuilds the key index if it has files in a directory that was removed. Requires no lock.
+pub(crate) fn forget_key_files(engine: &Engine) {
+    let registry = engine.directories.registry();
+    let files = engine.keys.files();
+    if files.iter().filter_map(|file| file.directory()).any(|id| registry.find(id).is_none()) {
+        log::warn!("rebuilding the key index, because a removed directory had some of its files");
+        rebuild(engine);
+    }
+}
+
+fn rebuild(engine: &Engine) {
+    match Checkpointer::new(engine).rebuild_keys() {
+        Ok(()) => engine.notifiers.index.notify(),
+        // Lookups, the scrub and the next opening find the damage too.
+        Err(error) => log::warn!("cannot rebuild the key index yet: {error}"),
+    }
+}

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::report::SegmentReport;
 use spanlog::{Error, ErrorKind, Options};
 
@@ -374,17 +374,39 @@ fn spoil_sector(world: &mut World) -> Checked {
     segments.retain(|segment| segment.len_bytes >= 2 * PAGE_BYTES);
     let Some(segment) = world.rng.choice(segments) else { return world.open() };
     let at = world.rng.u64(..segment.len_bytes / PAGE_BYTES) * PAGE_BYTES;
+    // No device is asked for the content of a file that was never written.
+    if world.mem.open(&segment.path, Access::Read)?.next_data(0)?.is_none() {
+        return world.open();
+    }
     world.note(format!("byte {at} of {} is unreadable", segment.path.display()));
     let disk = world.healthy_disk();
     let bad_sector = Some((segment.path.clone(), at));
     disk.set_conditions(Conditions { bad_sector, bad_sector_moves: true, ..Conditions::default() });
-    let start = segment.base.get() + at;
-    world.lose(start..start + PAGE_BYTES);
+    let bytes = world.mem.read(&segment.path)?.unwrap_or_default();
+    let base = segment.base.get();
+    // The model knows only where a parked record begins.
+    world.lose(base + start_of_record(&bytes, at)..base + at + PAGE_BYTES);
     let options = world.options.clone();
     let verification = Liveness.require("repair", repair_on(world, &disk, &options))?;
     let findings = verification.findings();
     ensure!(Liveness, verification.is_sound(), "a bad sector remains after a repair: {findings:?}");
     repair_and_open(world, &options)
+}
+
+/// Returns the offset of the record that has the byte `at` of a segment, or `at` if none has.
+fn start_of_record(segment: &[u8], at: u64) -> u64 {
+    let mut start = 0;
+    while let Some(size) = segment[start as usize..].first_chunk() {
+        let end = start + u64::from(u32::from_be_bytes(*size));
+        if end == start {
+            break;
+        }
+        if at < end {
+            return start;
+        }
+        start = end;
+    }
+    at
 }
 
 /// Deletes a file of a consume queue, or all files of that queue.

@@ -483,7 +483,14 @@ pub fn restore(world: &mut World) -> Checked {
     let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true));
     let restored = reader.map_err(Stop::from).and_then(|store| View::of(&store, &world.model));
     let restored = Guarantee::Backup.require("read the restored store", restored)?;
-    let original = View::of(&source, &world.model)?;
+    let mut original = View::of(&source, &world.model)?;
+    // A target that is short of space applies its retention to make room for the rest.
+    for (state, message) in original.messages.iter_mut().zip(&world.model.messages) {
+        let is_deleted = matches!(*state, State::Stored(place) if place.position < restored.start);
+        if is_deleted && message.may_expire && world.may_be_full() {
+            *state = State::Absent;
+        }
+    }
     check_copy(world, &original, &restored)?;
     let open = || {
         let copy = world.mem.kill();

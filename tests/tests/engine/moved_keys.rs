@@ -150,6 +150,64 @@ fn a_move_does_not_take_a_disk_above_force() {
 }
 
 #[test]
+fn a_directory_that_cannot_take_the_files_leaves_them_to_the_others() {
+    let machine = Machine::default();
+    let store = filled(&machine);
+    machine.mem.set_capacity(Path::new("/d1"), 1 << 40);
+    machine.mem.write(Path::new("/d1/.spanlog/index"), b"");
+    crowd_root(&machine);
+    store.clean(None).unwrap();
+    assert_eq!((in_root(&machine.mem), moved(&machine.mem).len()), (1, FULL_FILES));
+}
+
+/// Such a store writes no catalogue until the disk is back.
+#[test]
+fn files_move_although_the_index_was_rebuilt_without_a_disk() {
+    let machine = Machine::default();
+    let store = filled(&machine);
+    let missing = store.segments().unwrap()[1].path.parent().unwrap().to_owned();
+    store.close().unwrap();
+    machine.mem.lose(&Path::new(ROOT).join("index"));
+    machine.set_unmounted(Some(&missing));
+    let store = machine.open(keyed_options().allow_offline(true));
+    append(&store, 0..0);
+    assert!(in_root(&machine.mem) > 2);
+    crowd_root(&machine);
+    store.clean(None).unwrap();
+    assert_eq!(in_root(&machine.mem), 1);
+}
+
+/// Its disk only counts as short of space when a few megabytes are left.
+#[test]
+fn a_capacity_does_not_delay_the_moves() {
+    let machine = Machine::default();
+    let store = machine.open(keyed_options().capacity(1 << 29));
+    append(&store, 0..COUNT);
+    crowd_root(&machine);
+    store.clean(None).unwrap();
+    assert_eq!(in_root(&machine.mem), 1);
+}
+
+#[test]
+fn a_root_without_any_room_gets_rid_of_its_files() {
+    let machine = Machine::default();
+    filled(&machine).close().unwrap();
+    let store = machine.open(keyed_options());
+    let root = Path::new(ROOT);
+    for (path, _) in files(machine.mem.as_ref(), &root.join(".spanlog")) {
+        if path.file_name().unwrap().to_str().unwrap().starts_with("reserve") {
+            machine.mem.lose(&path);
+        }
+    }
+    machine.mem.set_capacity(root, machine.mem.space(root).unwrap().used);
+    store.clean(None).unwrap();
+    assert_eq!(moved(&machine.mem).len(), FULL_FILES);
+    machine.mem.set_capacity(root, 1 << 30);
+    store.close().unwrap();
+    check_sound(&machine.mem);
+}
+
+#[test]
 fn a_reader_follows_the_files_without_reading_the_log() {
     let machine = Machine::default();
     filled(&machine).close().unwrap();

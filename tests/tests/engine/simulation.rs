@@ -18,8 +18,26 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 14] =
-    [320, 547, 549, 1042, 1048, 2351, 2431, 2827, 4144, 4389, 4743, 4898, 5042, 209_260_933_462];
+const MENDED_SEEDS: [u64; 18] = [
+    320,
+    547,
+    549,
+    1042,
+    1048,
+    2351,
+    2431,
+    2827,
+    4144,
+    4389,
+    4743,
+    4898,
+    5042,
+    7_000_185,
+    7_000_223,
+    7_000_553,
+    7_000_636,
+    209_260_933_462,
+];
 
 /// Maximum number of seeds until the checks must detect a silent fault.
 const MAX_SEEDS: u64 = 3000;

@@ -334,7 +334,7 @@ impl Drives {
     }
 
     /// Returns true if a directory is on another disk than the root.
-    pub(super) fn has_separate_disk(&self) -> bool {
+    pub(crate) fn has_separate_disk(&self) -> bool {
         self.by_id().values().any(|drive| drive.is_separate())
     }
 

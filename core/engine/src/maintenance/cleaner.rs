@@ -607,15 +607,10 @@ impl Cleaner {
                 // The time may be that of the first record of the next segment.
                 let next = segments.get(at + 1).map_or(segment.end(), |next| next.base());
                 let high_ms = times.high_before(segment.base()..next + 1, now_ms);
-                if let Some(high_ms) = high_ms
-                    && !is_jump(last_ms, high_ms, options)
-                {
-                    last_ms = last_ms.max(high_ms);
-                }
-                let corrected_ms = times.clock_steps.correct(segment.base(), last_ms);
-                // Otherwise the step has ended an earlier jump back, and does not date this one.
-                if high_ms.is_none_or(|high_ms| high_ms <= corrected_ms) {
-                    last_ms = corrected_ms;
+                // Nor does a step date it then, which may have ended another jump back.
+                if !high_ms.is_some_and(|high_ms| is_jump(last_ms, high_ms, options)) {
+                    last_ms = last_ms.max(high_ms.unwrap_or(last_ms));
+                    last_ms = times.clock_steps.correct(segment.base(), last_ms);
                 }
                 if last_ms <= now_ms && now_ms.abs_diff(last_ms) < retention_ms {
                     young += 1;

@@ -346,6 +346,10 @@ impl<'a> Finder<'a> {
         // A dead disk may have had the files for terabytes of the log.
         let is_long = covered.end.since(covered.start) > engine.disk.limits().replay_bytes;
         if is_long && !file.is_at_fault(&error) {
+            // Otherwise all appends with an id would fail until the directory is back.
+            if self.goal == Goal::Ids {
+                return Ok(());
+            }
             let text = format!("a file of the key index is on a disk that fails: {error}");
             return self.tolerate(Error::new(ErrorKind::Offline, text).at(file.path()));
         }

@@ -51,8 +51,6 @@ enum Occasion {
     /// The files of the queues are replaced. Until the next checkpoint, neither an opening nor a
     /// verification may rely on them.
     Rewriting,
-    /// A file of the key index is moved, which the catalogue has to list.
-    MovingKeys,
 }
 
 impl<'a> Checkpointer<'a> {
@@ -136,8 +134,7 @@ impl<'a> Checkpointer<'a> {
         let (position, last) = engine.indexer.progress();
         let times = engine.queues.times().saved();
         let has_all_keys = engine.log.damage.with_scrub(|scrub| scrub.without_keys.is_empty());
-        let at_once = clean || occasion == Occasion::MovingKeys;
-        let keys = if has_all_keys { engine.keys.begin_sync(at_once) } else { None };
+        let keys = if has_all_keys { engine.keys.begin_sync(clean) } else { None };
         drop(indexing);
         let start = engine.queues.start();
         let backfill = backfill::remaining(&engine.queues);
@@ -209,12 +206,6 @@ impl<'a> Checkpointer<'a> {
         }
         engine.keys.set_synced(catalogue);
         Ok(())
-    }
-
-    /// Writes a checkpoint with a catalogue of the key index, unless that cannot have one now.
-    pub(crate) fn write_with_keys(mut self) -> Result<()> {
-        self.engine.check_open()?;
-        self.save(Occasion::MovingKeys)
     }
 
     /// Calls `change` while no catalogue is written, and the key index is not discarded.
@@ -327,12 +318,10 @@ pub(crate) fn read_catalogue(engine: &Engine) -> Result<Option<Catalogue>> {
     Ok(bytes.as_deref().and_then(decode_catalogue))
 }
 
-/// Replaces it. A full root needs that to get rid of its files. Requires: the checkpoint lock is
-/// held.
+/// Replaces it. Requires: the checkpoint lock is held.
 pub(crate) fn save_catalogue(engine: &Engine, catalogue: &Catalogue) -> Result<()> {
     let path = private_dir(&engine.root).join(CATALOGUE);
-    let bytes = encode_catalogue(catalogue);
-    engine.directories.write_with_reserve(|| engine.disk.replace(&path, &bytes))
+    engine.disk.replace(&path, &encode_catalogue(catalogue))
 }
 
 /// Calls `write`, which replaces a file that can be rebuilt. Neither a full disk nor a bad file

@@ -63,6 +63,8 @@ pub struct KeyIndex {
     has_stray_files: AtomicBool,
     /// So may a segment directory.
     pub(crate) has_stray_moved_files: AtomicBool,
+    /// A file has become full since cleaning has last looked, and another disk could take it.
+    pub(crate) has_new_full_file: AtomicBool,
     /// The files are corrupt, and lookups read the log instead.
     is_corrupt: AtomicBool,
     /// The position of the catalogue that was last written.
@@ -148,6 +150,7 @@ impl KeyIndex {
             is_native,
             has_stray_files: AtomicBool::new(true),
             has_stray_moved_files: AtomicBool::new(true),
+            has_new_full_file: AtomicBool::new(false),
             is_corrupt: AtomicBool::new(false),
             synced: AtomicU64::new(0),
             failed: AtomicBool::new(false),
@@ -165,6 +168,15 @@ impl KeyIndex {
         let mut files = self.files.write();
         assert!(files.last().is_none_or(|last| last.number < file.number), "files are in order");
         *files = Arc::new(files.iter().cloned().chain([file]).collect());
+        let has_full_file = files.len() > 1;
+        drop(files);
+        if let Some(directories) = &self.storage.directories
+            && has_full_file
+            && directories.drives().has_separate_disk()
+        {
+            self.has_new_full_file.store(true, Ordering::Release);
+            directories.shortage().request_round();
+        }
     }
 
     /// Returns the full file that `summary` describes, in a segment directory or in the root.

@@ -162,7 +162,9 @@ impl KeyWriter<'_> {
         }
         let number = index_number(store_ms, last.map(|last| last.number));
         let file = self.create_file(number)?;
-        let active = Active::resume(&file, self.is_sparing)?;
+        // Otherwise its name would be in the way of the next attempt.
+        let active =
+            Active::resume(&file, self.is_sparing).inspect_err(|_| drop(file.segment.remove()))?;
         self.index.push(file);
         Ok(active)
     }

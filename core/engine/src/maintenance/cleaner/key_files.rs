@@ -2,8 +2,9 @@
 //! limit the log (decision 133).
 //!
 //! The copy is durable before the catalogue lists it, and the old file is deleted after that. A
-//! file that the catalogue does not list in its place is a *stray*. All functions that move or
-//! delete files require that the lock `deleting` is held.
+//! file that is newer than the catalogue just moves, because a crash discards it anyway. A file
+//! that the index does not have in that place is a *stray*. All functions that move or delete
+//! files require that the lock `deleting` is held.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::directory::retention::{Directory, Pressure};
-use crate::disk::{Disk, store_dir_exists};
+use crate::disk::{Disk, lacks_space, store_dir_exists};
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, read_catalogue, save_catalogue};
 use crate::engine::damage::is_bad_sector_of_index;
@@ -23,28 +24,39 @@ use crate::log::write_and_compare;
 use crate::maintenance::cleaner::state::{ReserveState, Schedule};
 use crate::options::Role;
 
-/// Time after a failed move in which no other one begins, in milliseconds.
+/// Time after a failed move in which none begins between the same places, in milliseconds.
 const PAUSE_MS: u64 = 10_000;
 
-/// Moves one file out of a draining directory, or out of a root that is above `clean`. Returns true
+/// A file and its new place, which may be the root.
+type Move = (Arc<IndexFile>, Directory);
+
+/// Moves one file out of a root that is above `clean`, or out of a draining directory. Returns true
 /// if it has. Also deletes the strays.
 pub(super) fn move_next(engine: &Engine, schedule: &mut Schedule) -> bool {
     try_remove_strays(engine);
+    if schedule.reserve == ReserveState::HandedOver {
+        return false;
+    }
+    if engine.keys.has_new_full_file.swap(false, Ordering::AcqRel) {
+        // A rebuild fills the root without any append, and so without a probe.
+        engine.probe();
+    }
     let now_ms = engine.clock.steady_ms();
-    let has_failed = schedule.key_move_failed_ms.is_some_and(|ms| ms.abs_diff(now_ms) < PAUSE_MS);
-    if has_failed || schedule.reserve == ReserveState::HandedOver {
-        return false;
+    let failed = &mut schedule.failed_key_moves;
+    failed.retain(|_, failed_ms| failed_ms.abs_diff(now_ms) < PAUSE_MS);
+    loop {
+        let is_allowed = |file: &IndexFile, target: &Directory| {
+            !failed.contains_key(&(file.directory(), place_of(target)))
+        };
+        let planned = plan_relief(engine, &is_allowed).or_else(|| plan_drain(engine, &is_allowed));
+        let Some((file, target)) = planned else { return false };
+        let Err(error) = move_file(engine, &file, &target) else { return true };
+        log::warn!("cannot move a file of the key index: {error}");
+        failed.insert((file.directory(), place_of(&target)), now_ms);
+        if is_bad_sector_of_index(engine, &error) {
+            rebuild(engine);
+        }
     }
-    let Some((file, target)) = plan_drain(engine).or_else(|| plan_relief(engine)) else {
-        return false;
-    };
-    let Err(error) = move_file(engine, &file, &target) else { return true };
-    log::warn!("cannot move a file of the key index: {error}");
-    schedule.key_move_failed_ms = Some(now_ms);
-    if is_bad_sector_of_index(engine, &error) {
-        rebuild(engine);
-    }
-    false
 }
 
 /// Moves a file out of a draining directory, unless `directory` has none left. Returns true if it
@@ -56,7 +68,7 @@ pub fn drain_key_file(engine: &Engine, directory: &Directory) -> Result<bool> {
     if engine.keys.files().iter().all(|file| file.directory() != Some(directory.id)) {
         return Ok(false);
     }
-    let Some((file, target)) = plan_drain(engine) else {
+    let Some((file, target)) = plan_drain(engine, &|_, _| true) else {
         let text = "no other disk has room for the files of the key index in the directory";
         return Err(Error::new(ErrorKind::Full, text).at(&directory.path));
     };
@@ -84,52 +96,81 @@ pub(super) fn return_key_files(engine: &Engine) -> Result<()> {
     remove_strays(engine)
 }
 
+/// Tells whether a file may move to a place.
+type Allowed<'a> = &'a dyn Fn(&IndexFile, &Directory) -> bool;
+
 /// Returns the oldest file in a draining directory, with a place for it.
-fn plan_drain(engine: &Engine) -> Option<(Arc<IndexFile>, Directory)> {
+fn plan_drain(engine: &Engine, is_allowed: Allowed<'_>) -> Option<Move> {
     let mut draining = engine.directories.all();
     draining.retain(|row| row.role == Role::Draining && !row.is_missing());
     let files = engine.keys.files();
     let file =
         files.iter().find(|file| draining.iter().any(|row| file.directory() == Some(row.id)))?;
     let root = root_of(engine);
-    let target = match find_target(engine, &root, Pressure::Force) {
+    let target = match find_target(engine, file, Pressure::Force, is_allowed) {
         Some(target) => target,
-        None if root.has_room(engine.keys.shape().file_len()) => root,
+        None if root.has_room(engine.keys.shape().file_len()) && is_allowed(file, &root) => root,
         None => return None,
     };
     Some((Arc::clone(file), target))
 }
 
 /// Returns the oldest full file in a root that is short of space, with a place for it.
-fn plan_relief(engine: &Engine) -> Option<(Arc<IndexFile>, Directory)> {
+fn plan_relief(engine: &Engine, is_allowed: Allowed<'_>) -> Option<Move> {
     let root = root_of(engine);
-    if root.pressure < Pressure::Clean || !engine.keys.is_writable() {
+    // With a capacity, the disk is only short of space when it is too late for a move.
+    let by_ratio = Directory { has_capacity: false, ..root.clone() }.pressure_after(0);
+    if root.pressure.max(by_ratio) < Pressure::Clean || !engine.keys.is_writable() {
         return None;
     }
     let start = engine.log.start();
     let files = engine.keys.files();
     let (_, full) = files.split_last()?;
-    let file =
-        full.iter().find(|file| file.directory().is_none() && file.summary().end >= start)?;
+    let mut full = full.to_vec();
+    full.retain(|file| file.directory().is_none() && file.summary().end >= start);
     // A disk above `force` loses unexpired segments. Only refused appends are worse.
-    let target = find_target(engine, &root, root.pressure.max(Pressure::Force))?;
-    if is_in_root(engine, &root) { Some((Arc::clone(file), target)) } else { None }
+    let target =
+        find_target(engine, full.first()?, root.pressure.max(Pressure::Force), is_allowed)?;
+    if !is_in_root(engine, &root) {
+        return None;
+    }
+    let catalogue = read_catalogue(engine).ok()?;
+    let file = full.into_iter().find(|file| !is_continued(catalogue.as_ref(), file))?;
+    Some((file, target))
 }
 
-/// Returns the emptiest directory on another disk than the root that stays below `limit` with one
-/// more file.
-fn find_target(engine: &Engine, root: &Directory, limit: Pressure) -> Option<Directory> {
-    let bytes = engine.keys.shape().file_len();
+/// Returns true if an opening would add entries to `file`, because the saved catalogue ends there.
+fn is_continued(catalogue: Option<&Catalogue>, file: &IndexFile) -> bool {
+    let last = catalogue.and_then(|catalogue| catalogue.files.last());
+    last.is_some_and(|last| last.number == file.summary().number)
+}
+
+/// Returns the emptiest directory on another disk than the root that stays below `limit` with
+/// `file`.
+fn find_target(
+    engine: &Engine,
+    file: &IndexFile,
+    limit: Pressure,
+    is_allowed: Allowed<'_>,
+) -> Option<Directory> {
+    let bytes = file.segment.len_bytes();
+    let root_device = root_of(engine).device;
     let available = |row: &Directory| row.usage.map_or(0, |usage| usage.available_bytes());
     let mut targets = engine.directories.all();
     targets.retain(|row| {
         row.takes_segments
-            && row.device != root.device
+            && row.device != root_device
             && available(row) >= bytes
             && row.pressure_after(bytes) < limit
             && engine.directories.drives().is_ready(row.id)
+            && is_allowed(file, row)
     });
     targets.into_iter().max_by_key(available)
+}
+
+/// Returns the id of a segment directory, or `None` for the root.
+fn place_of(directory: &Directory) -> Option<u64> {
+    if directory.is_root { None } else { Some(directory.id) }
 }
 
 fn root_of(engine: &Engine) -> Directory {
@@ -144,14 +185,8 @@ fn is_in_root(engine: &Engine, root: &Directory) -> bool {
 
 /// Moves a full file to `target`, which may be the root.
 fn move_file(engine: &Engine, file: &Arc<IndexFile>, target: &Directory) -> Result<()> {
-    if find_in_catalogue(engine, file)?.is_none() {
-        Checkpointer::new(engine).write_with_keys()?;
-    }
-    let id = if target.is_root { None } else { Some(target.id) };
-    let moved = engine.keys.file_in(file.summary(), id);
-    let (Some(moved), Some(_)) = (moved, find_in_catalogue(engine, file)?) else {
-        let text = "the key index is incomplete, so that its files cannot move yet";
-        return Err(Error::new(ErrorKind::Offline, text).at(file.path()));
+    let Some(moved) = engine.keys.file_in(file.summary(), place_of(target)) else {
+        return Err(removed(&target.path));
     };
     let copy = create_copy(engine, &moved, target)?;
     let outcome = fill_copy(engine, file, &copy).and_then(|()| {
@@ -163,11 +198,8 @@ fn move_file(engine: &Engine, file: &Arc<IndexFile>, target: &Directory) -> Resu
     outcome
 }
 
-/// Returns the saved catalogue if it lists `file` as full, so that the file is durable and final.
-fn find_in_catalogue(engine: &Engine, file: &IndexFile) -> Result<Option<Catalogue>> {
-    let Some(catalogue) = read_catalogue(engine)? else { return Ok(None) };
-    let full = &catalogue.files[..catalogue.files.len().saturating_sub(1)];
-    Ok(if full.contains(&file.summary()) { Some(catalogue) } else { None })
+fn removed(path: &Path) -> Error {
+    Error::new(ErrorKind::Offline, "the directory was removed").at(path)
 }
 
 /// Creates a file without a name for the place of `moved`.
@@ -209,29 +241,40 @@ fn install(
     copy: &Arc<Segment>,
 ) -> Result<()> {
     let keys = &engine.keys;
-    let catalogue = find_in_catalogue(engine, file)?;
-    let Some(mut catalogue) = catalogue.filter(|_| keys.has_file(file)) else { return Ok(()) };
+    let mut catalogue = read_catalogue(engine)?;
+    if !keys.has_file(file) || is_continued(catalogue.as_ref(), file) {
+        return Ok(());
+    }
     let number = file.summary().number;
+    catalogue.take_if(|catalogue| catalogue.files.iter().all(|listed| listed.number != number));
     keys.has_stray_moved_files.store(true, Ordering::Release);
     if let Some(id) = moved.directory() {
         link_in_directory(engine, id, copy)?;
-        catalogue.moved.insert(number, id);
     } else {
         keys.remove_stray_files_now()?;
         copy.link()?;
         copy.sync_name()?;
-        catalogue.moved.remove(&number);
     }
-    save_catalogue(engine, &catalogue)?;
+    if let Some(catalogue) = &mut catalogue {
+        catalogue.moved.remove(&number);
+        catalogue.moved.extend(moved.directory().map(|id| (number, id)));
+    }
+    let save = || catalogue.as_ref().map_or(Ok(()), |catalogue| save_catalogue(engine, catalogue));
+    let is_saved = match engine.directories.write_with_reserve(save) {
+        // Only the old file makes room for it. A crash in between costs a rebuild.
+        Err(error) if lacks_space(&error) && file.directory().is_none() => false,
+        outcome => outcome.map(|()| true)?,
+    };
     keys.replace(file, moved);
-    if file.directory().is_none() { file.segment.remove() } else { Ok(()) }
+    if file.directory().is_none() {
+        file.segment.remove()?;
+    }
+    if is_saved { Ok(()) } else { save() }
 }
 
 fn link_in_directory(engine: &Engine, id: u64, copy: &Arc<Segment>) -> Result<()> {
     let drives = engine.directories.drives();
-    let Some(drive) = drives.drive(id) else {
-        return Err(Error::new(ErrorKind::Offline, "the directory was removed").at(copy.path()));
-    };
+    let Some(drive) = drives.drive(id) else { return Err(removed(copy.path())) };
     let copy = Arc::clone(copy);
     drives.call(id, move || {
         let folder = moved_keys_dir(&drive.path);

@@ -58,6 +58,7 @@ impl Cleaner {
         if is_forced(&decision) {
             self.fit_files();
             self.engine.probe();
+            while self.needs_force() && key_files::move_next(&self.engine, schedule) {}
             // There may be enough space by now.
             if self.needs_force() {
                 self.delete_forced(&decision, now_ms)?;

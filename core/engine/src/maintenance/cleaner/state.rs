@@ -1,5 +1,6 @@
 //! The state of cleaning between two steps, and what other threads see of it.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,8 +46,9 @@ pub(crate) struct Schedule {
     /// The end of the log at the last regular round.
     pub(super) round_end: Option<Position>,
     pub(super) reserve: ReserveState,
-    /// The steady time at which a file of the key index last failed to move, in milliseconds.
-    pub(super) key_move_failed_ms: Option<i64>,
+    /// The steady times at which files of the key index have failed to move, in milliseconds, by
+    /// the ids of the two directories. `None` is the root.
+    pub(super) failed_key_moves: BTreeMap<(Option<u64>, Option<u64>), i64>,
 }
 
 /// What is known about the space that is reserved for moves.

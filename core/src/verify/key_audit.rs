@@ -319,6 +319,8 @@ impl KeyAudit {
                 continue;
             };
             match FileScan::new(file) {
+                // A full disk may have left it without entries.
+                Ok(scan) if scan.is_finished() => self.close(&scan, report)?,
                 Ok(scan) => {
                     if self.is_foreign {
                         self.covered = known.begin.get() + 1..known.end.get();

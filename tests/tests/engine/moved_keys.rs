@@ -201,7 +201,9 @@ fn a_root_without_any_room_gets_rid_of_its_files() {
     }
     machine.mem.set_capacity(root, machine.mem.space(root).unwrap().used);
     store.clean(None).unwrap();
-    assert_eq!(moved(&machine.mem).len(), FULL_FILES);
+    let space = machine.mem.space(root).unwrap();
+    assert!(space.used < 3 * space.available, "the root is below `clean`: {space:?}");
+    assert_eq!(moved(&machine.mem).len() + in_root(&machine.mem), FULL_FILES + 1);
     machine.mem.set_capacity(root, 1 << 30);
     store.close().unwrap();
     check_sound(&machine.mem);
@@ -289,6 +291,16 @@ fn a_lookup_needs_no_disk_that_has_only_its_index_file() {
     let number = (0..COUNT).find(is_on_other_disk).unwrap();
     machine.set_unmounted(Some(&dir));
     known_fault("offline-disk-stops-lookups", find(&store, number).is_ok());
+}
+
+/// The disk also has records that the lookup would read instead of its index file.
+#[test]
+fn a_new_id_is_accepted_while_a_disk_with_index_files_is_dead() {
+    let machine = Machine::default();
+    relieved(&machine).close().unwrap();
+    let store = machine.open(keyed_options());
+    machine.shut_down(directory_of(&moved(&machine.mem)[0]));
+    assert!(!store.append(&Message::new(TOPIC, 0, b"").id("new")).unwrap().is_duplicate);
 }
 
 #[test]

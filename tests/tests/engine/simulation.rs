@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 18] = [
+const MENDED_SEEDS: [u64; 21] = [
     320,
     547,
     549,
@@ -36,6 +36,9 @@ const MENDED_SEEDS: [u64; 18] = [
     7_000_223,
     7_000_553,
     7_000_636,
+    8_000_174,
+    8_000_764,
+    9_000_359,
     209_260_933_462,
 ];
 

@@ -345,8 +345,8 @@ impl<'a> Finder<'a> {
         let covered = summary.begin.max(start)..self.batch.reader.end().min(summary.end + 1);
         // A dead disk may have had the files for terabytes of the log.
         let is_long = covered.end.since(covered.start) > engine.disk.limits().replay_bytes;
-        if is_long && !file.is_at_fault(&error) {
-            // Otherwise all appends with an id would fail until the directory is back.
+        if (is_long || self.goal == Goal::Ids) && !file.is_at_fault(&error) {
+            // That disk may have these records too, and all appends with an id would then fail.
             if self.goal == Goal::Ids {
                 return Ok(());
             }

@@ -664,7 +664,7 @@ fn listed_files(
         if !is_full && is_clean {
             let header = |one: &Summary| (one.count, one.begin, one.end);
             let stored = file.read_summary()?.filter(|stored| header(stored) == header(&summary));
-            file.linked.store(stored.is_some() || summary.count == 1, Ordering::Relaxed);
+            file.linked.store(stored.is_some(), Ordering::Relaxed);
         }
         files.push(Arc::new(file));
     }

@@ -80,6 +80,7 @@ impl FileScan {
 
     /// Returns the next entry, and true if its position is out of order.
     pub fn peek(&self) -> Result<(KeyEntry, bool)> {
+        assert!(!self.is_finished(), "the file has another entry");
         let entry = self.file.entry(&self.map, self.next)?;
         if entry.position > self.summary.end.get() || entry.position < self.last {
             return Ok((entry, true));

@@ -123,6 +123,24 @@ fn full_files_are_followed_by_new_ones() {
     }
 }
 
+/// On a full disk, a store can be closed cleanly without a catalogue for its last entries.
+#[test]
+fn a_file_that_is_listed_as_empty_may_have_slots() {
+    let disk = Arc::new(MemDisk::new());
+    let index = opened(&disk, None);
+    add(&index, 0..5).unwrap();
+    let mut catalogue = synced(&index);
+    catalogue.position = Position::ZERO;
+    catalogue.files[0] = Summary::empty(catalogue.files[0].number);
+    let storage = storage(&disk, Access::Write);
+    let index = KeyIndex::open(storage, Some(&catalogue), true, Position::ZERO, true).unwrap();
+    let mut writer = index.writer().sparing(true);
+    writer.add(Position::ZERO, START_MS, &hashes(0)).unwrap();
+    writer.advance(Position::new(100));
+    drop(writer);
+    check(&index, 0..1);
+}
+
 #[test]
 fn entry_times_are_clamped() {
     let disk = Arc::new(MemDisk::new());

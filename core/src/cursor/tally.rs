@@ -12,10 +12,6 @@ use spanlog_engine::read::end_of_lost;
 
 use crate::cursor::letters::Letters;
 
-/// Number of runs of skipped messages whose sums a cursor keeps. A dead disk of 5 TB leaves 5,000
-/// in each queue.
-const MAX_SKIPPED_RUNS: usize = 1 << 18;
-
 /// A number of messages, and the total length of their records.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sum {
@@ -109,8 +105,8 @@ impl Tally {
 pub struct SkippedSums {
     /// The version of the store's losses, and the start of each range with lasting damage.
     version: (u64, Vec<Position>),
-    /// By the queue, the first offset and the end of the run.
-    sums: BTreeMap<(u32, u64, u64), Sum>,
+    /// For each queue, those of the last call, by the first offset and the end of the run.
+    sums: BTreeMap<u32, BTreeMap<(u64, u64), Sum>>,
 }
 
 impl SkippedSums {
@@ -123,24 +119,27 @@ impl SkippedSums {
         skipped: &[Range<u64>],
     ) -> Result<Sum> {
         if skipped.is_empty() {
+            self.sums.remove(&queue.id());
             return Ok(Sum::default());
         }
         let mut version = (engine.losses_version(), Vec::new());
         version.1.extend(engine.log().damage().ranges().iter().map(|range| range.positions.start));
         version.1.retain(|&start| is_lasting_damage(engine, start));
-        if self.version != version || self.sums.len() > MAX_SKIPPED_RUNS {
+        if self.version != version {
             *self = Self { version, sums: BTreeMap::new() };
         }
         let bounds = queue.bounds();
+        let known = self.sums.remove(&queue.id()).unwrap_or_default();
+        let sums = self.sums.entry(queue.id()).or_default();
         let mut total = Sum::default();
         for run in skipped {
             let end = run.end.min(bounds.max.get());
             let start = run.start.max(bounds.min.get()).min(end);
-            let sum = match self.sums.get(&(queue.id(), start, end)) {
+            let sum = match known.get(&(start, end)) {
                 Some(&sum) => sum,
                 None => sum_of_awaited(engine, queue, start..end)?,
             };
-            self.sums.insert((queue.id(), start, end), sum);
+            sums.insert((start, end), sum);
             total = total.plus(sum);
         }
         Ok(total)

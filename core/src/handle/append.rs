@@ -8,6 +8,7 @@ use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::engine::backfill::finish_backfill;
 use spanlog_engine::engine::logged_checkpoint::give_up_original;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::maintenance::cleaner::check_room_for_key_files;
 use spanlog_engine::record::Message;
 
 use crate::handle::backend::Backend::{Local, Remote};
@@ -240,6 +241,8 @@ impl Store {
         }
         let store = self.local()?;
         finish_backfill(&store.engine)?;
+        // First, because the next steps cannot be undone.
+        check_room_for_key_files(&store.engine)?;
         store.parking.lock().hand_over()?;
         give_up_original(&store.engine)?;
         store.cleaner.hand_over()

@@ -203,7 +203,7 @@ pub struct Inspection {
     /// Why the store is poisoned, if it is. It must then be reopened.
     pub poisoned: Option<String>,
     /// What is wrong with the journal of the cursors and the state, if it is corrupt or unreadable,
-    /// or has lost changes.
+    /// or has lost changes. A read-only store checks a long journal only every few minutes.
     pub journal_damage: Option<String>,
 }
 

@@ -32,7 +32,7 @@ use crate::journal::policy::{
 use crate::journal::reading::load_file;
 #[cfg(feature = "replication")]
 use crate::journal::records::INCOMPLETE;
-use crate::journal::records::{DAMAGED, next_offset};
+use crate::journal::records::{DAMAGED, Incoming, next_offset};
 use crate::journal::sizing::Claim;
 use crate::journal::state::{State, end_of_log, flush_log, journal_path, try_flush_log};
 use crate::journal::successor::Successor;
@@ -48,6 +48,10 @@ pub const IDS: &str = "$ids/";
 
 /// Maximum total length of the entries up to which the table may grow.
 const MAX_BYTES: usize = 256 << 20;
+
+/// If a group has more records, the file notes at once that it reflects them. Recovery would
+/// otherwise read the group, which takes several times its length in memory.
+const MAX_REPLAYED_PARTS: u64 = 4;
 
 /// The journal of an open store. Thread-safe.
 pub struct Journal {
@@ -544,7 +548,6 @@ impl Journal {
         let disk = self.with(|state| Ok(state.file().disk()))?;
         let mut successor = Successor::create(disk.as_ref(), engine.root(), half_bytes)?;
         let begun = self.with(|state| {
-            state.log_before_rewrite(engine);
             let Some((file, content)) = state.file_and_map() else { return Ok(None) };
             Ok(file.begin_successor(&mut successor, content)?.then_some(content.moment.position))
         })?;
@@ -553,7 +556,6 @@ impl Journal {
         // There will be no older half to which recovery could return.
         flush_log(engine, position)?;
         let has_switched = self.with(|state| {
-            state.log_before_rewrite(engine);
             let Some((file, content)) = state.file_and_map() else { return Ok(false) };
             file.switch_to(&successor, content)
         })?;
@@ -885,9 +887,20 @@ fn bytes_after(content: &Content, changes: &[Change]) -> usize {
 impl Changes for Journal {
     fn log(&self, purpose: Purpose) -> Result<()> {
         let mut guard = self.state.lock();
-        if let Ok(state) = guard.as_mut() {
-            state.has_appender |= purpose == Purpose::Message;
-            return state.log(&self.engine, purpose);
+        if let Ok(state) = guard.as_mut()
+            && state.content.has_unlogged()
+        {
+            if state.content.is_all_unlogged() {
+                state.mark_snapshot(&self.engine);
+            }
+            let next = state.outgoing.write(&self.engine, &state.content, purpose)?;
+            let parts = next.saturating_sub(state.content.moment.next);
+            state.content.set_logged(next);
+            state.incoming = Incoming::at(next);
+            state.file().set_changed();
+            if parts > MAX_REPLAYED_PARTS {
+                state.save_next();
+            }
         }
         self.engine.unlogged().set(false);
         Ok(())

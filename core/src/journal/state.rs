@@ -13,7 +13,7 @@ use spanlog_engine::engine::deletions::is_being_forgotten;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, private_dir};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, expire_below, set_expired};
-use spanlog_engine::log::{LogState, Purpose};
+use spanlog_engine::log::LogState;
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::{
@@ -30,13 +30,6 @@ use crate::journal::remains::Remains;
 use crate::journal::topics::{
     EXPIRED, Unpublished, decode_expirations, expiration, fit_expirations,
 };
-
-/// If a group has more records, the file notes at once that it reflects them. Recovery would
-/// otherwise read the group, which takes several times its length in memory.
-const MAX_REPLAYED_PARTS: u64 = 4;
-
-/// A map is written so fast that appends may wait for it, if this many fit into the shortest half.
-const SHORT_MAPS_PER_HALF: usize = 4;
 
 /// Returns the path of the journal in the store at `root`.
 pub fn journal_path(root: &Path) -> PathBuf {
@@ -65,8 +58,6 @@ pub(super) struct State {
     pub incoming: Incoming,
     /// The next step has to flush.
     pub needs_flush: bool,
-    /// An append has needed the lock since the last [`State::log_before_rewrite`].
-    pub has_appender: bool,
     /// Another store has changed the deleted topics, and the engine does not know yet.
     pub has_new_deletions: bool,
     pub unpublished: Unpublished,
@@ -188,15 +179,12 @@ impl State {
             return Ok(());
         }
         engine.notifiers().flush.keep_active();
-        let mut moment = if engine.log().status().is(LogState::EndMissing) {
+        let moment = if engine.log().status().is(LogState::EndMissing) {
             self.now_without_end(engine)
         } else {
             self.now(engine)
         };
         let is_saved = has_room && self.file().append(moment, changes, 0)?;
-        if !is_saved && self.log_before_rewrite(engine) {
-            moment = self.now(engine);
-        }
         let Self { content, file, outgoing, needs_flush, .. } = self;
         content.moment = moment;
         outgoing.clear();
@@ -228,41 +216,6 @@ impl State {
             engine.notifiers().flush.notify_always();
         }
         Ok(())
-    }
-
-    /// Writes the changes that the log lacks to it, and tells the engine.
-    pub fn log(&mut self, engine: &Engine, purpose: Purpose) -> Result<()> {
-        if self.content.has_unlogged() {
-            if self.content.is_all_unlogged() {
-                self.mark_snapshot(engine);
-            }
-            let next = self.outgoing.write(engine, &self.content, purpose)?;
-            let parts = next.saturating_sub(self.content.moment.next);
-            self.content.set_logged(next);
-            self.incoming = Incoming::at(next);
-            self.file().set_changed();
-            if parts > MAX_REPLAYED_PARTS {
-                self.save_next();
-            }
-        }
-        engine.unlogged().set(false);
-        Ok(())
-    }
-
-    /// Calls [`State::log`] before a long map is written to the file. Appends then continue
-    /// meanwhile, because they need no lock. Returns true if the log has got changes.
-    #[cold]
-    pub fn log_before_rewrite(&mut self, engine: &Engine) -> bool {
-        let short_bytes = engine.disk().limits().journal_half_bytes / SHORT_MAPS_PER_HALF;
-        // Otherwise a store that only gets acknowledgements would fill its log with them.
-        let may_append =
-            std::mem::take(&mut self.has_appender) && engine.log().admit(Purpose::Message).is_ok();
-        // If the log needs the whole map, the next append takes as long as this rewrite anyway.
-        let has_few_changes = self.content.has_unlogged() && !self.content.is_all_unlogged();
-        may_append
-            && has_few_changes
-            && self.content.image_bytes() > short_bytes
-            && self.log(engine, Purpose::Message).is_ok()
     }
 
     /// Returns true if the map should get a file of another length.
@@ -329,7 +282,7 @@ impl State {
 
     /// Records in the map that all of it is about to be written to the log.
     #[cold]
-    fn mark_snapshot(&mut self, engine: &Engine) {
+    pub fn mark_snapshot(&mut self, engine: &Engine) {
         if keeps_snapshots(engine) && !self.outgoing.is_begun() {
             let offset = next_offset(engine).to_be_bytes().to_vec();
             self.content.apply(&mut (SNAPSHOT.to_owned(), Some(offset)));

@@ -8,6 +8,7 @@ use spanlog_engine::directory::retention::Usage;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::missing::Restoration;
 use spanlog_engine::log::LogState;
+use spanlog_engine::maintenance::cleaner::look_for_stray_key_files;
 use spanlog_engine::maintenance::heal::{heal_from_old_files, restore_backup};
 use spanlog_engine::maintenance::loss::{abandon_missing, remove_directory};
 use spanlog_engine::options::{DirectoryOptions, Role};
@@ -37,6 +38,7 @@ impl LocalStore {
                 log.snapshot().last().is_some_and(|last| last.directory() == directory.id);
             has_last || log.flushed() < self.end_of(directory.id)
         })?;
+        look_for_stray_key_files(&self.engine);
         self.mover.replan();
         Ok(())
     }
@@ -56,6 +58,13 @@ impl LocalStore {
         self.engine.check_writable()?;
         if self.engine.directories().options().was_removed(path) {
             return Ok(());
+        }
+        if let Ok(directory) = self.engine.directories().drives().find_path(path)
+            && directory.is_online()
+            && self.end_of(directory.id) == Position::ZERO
+            && let Err(error) = self.drain_key_files(&directory)
+        {
+            log::warn!("cannot keep the files of the key index in the directory: {error}");
         }
         let was_waiting = self.engine.log().status().is(LogState::EndMissing);
         // A follower with a gap would acknowledge records that it lacks.

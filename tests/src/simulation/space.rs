@@ -249,7 +249,6 @@ fn check_useless_deletions_stop(world: &mut World) -> Checked {
     let mut open_files = Vec::new();
     let mut totals = Vec::new();
     for mount in world.mounts() {
-        open_files.extend(open_all(&world.mem, &mount));
         let space = world.mem.space(&mount)?;
         totals.push((mount, space.used + space.available));
     }
@@ -257,6 +256,11 @@ fn check_useless_deletions_stop(world: &mut World) -> Checked {
     for (mount, _) in &totals {
         open_files.push(world.mem.create_reserved(mount, 8 << 20)?);
         world.mem.set_capacity(mount, world.mem.space(mount)?.used + (1 << 20));
+    }
+    // A later copy would not be in the snapshot, so that its deletion would free space.
+    move_key_files(world)?;
+    for (mount, _) in &totals {
+        open_files.extend(open_all(&world.mem, mount));
     }
     let mut forced = 0;
     for _ in 0..=USELESS_DELETIONS {
@@ -273,6 +277,16 @@ fn check_useless_deletions_stop(world: &mut World) -> Checked {
     }
     world.spawn(world.options.clone())?;
     delete_everything(world)
+}
+
+/// Lets the files of the key index leave the root of a closed store, if it is short of space.
+fn move_key_files(world: &mut World) -> Checked {
+    let store = world.open_on(&world.healthy_disk(), world.options.clone())?;
+    let forced_clean = store.options().forced_clean;
+    store.configure(&Options::new().forced_clean(false))?;
+    store.clean(None)?;
+    store.configure(&Options::new().forced_clean(forced_clean))?;
+    Ok(store.close()?)
 }
 
 /// Checks that the journal of a closed store has its first length, or at most three times that of

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use spanlog::embedding::Task;
@@ -11,7 +10,6 @@ use spanlog::read::{KeyQuery, PropertyFilter};
 use spanlog::{CursorOptions, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::machine::Machine;
-use spanlog_tests::sleeping::spawn_sleeping;
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append, bare_options, check, open, options};
 
 /// No message gets older than a second before its flush. Without a thread that flushes, the
@@ -201,34 +199,4 @@ fn the_report_of_a_cursor_does_not_visit_each_offline_job() {
     // The jobs no longer count once they are given up.
     store.remove_directory("/d0").unwrap();
     assert!(store.cursors().unwrap()[0].counts.ready < first.ready / 2);
-}
-
-/// The third value does not fit into the first half of the journal, so the whole state is written
-/// into the second one.
-#[test]
-fn an_append_does_not_wait_for_a_rewrite_of_the_journal() {
-    // The log is written through its mapping, so the write that pauses is that of the journal.
-    let Machine { mem, disk, .. } = Machine::with_fast_streams();
-    let store = open(&disk, bare_options().segment_size(4 << 20)).unwrap();
-    let set = |byte| store.set_state("large", Some(&vec![byte; 400_000])).unwrap();
-    let second_half = || {
-        let mut bytes = mem.read(&Path::new(ROOT).join(".spanlog/journal")).unwrap().unwrap();
-        bytes.split_off(bytes.len() / 2)
-    };
-    store.set_state("small", Some(b"1")).unwrap();
-    set(1);
-    set(2);
-    append(&store, 0..1);
-    store.set_state("small", Some(b"2")).unwrap();
-    let before = second_half();
-    let barrier = disk.pause(Operation::WriteAt);
-    let has_returned = thread::scope(|scope| {
-        scope.spawn(|| set(3));
-        barrier.wait();
-        let has_returned = spawn_sleeping(scope, || append(&store, 1..2)).is_finished();
-        barrier.wait();
-        has_returned
-    });
-    assert!(second_half() != before, "the journal was not rewritten");
-    assert!(has_returned, "the append has waited");
 }

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use spanlog::config::Role;
+use spanlog::config::{DirectoryOptions, Role};
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
@@ -248,6 +249,40 @@ fn a_drain_takes_the_files_along() {
     check_keys(&store);
 }
 
+/// Returns a store whose full files have moved to the directory `new`, which has no segments.
+fn relieved_by(machine: &Machine, new: &Path) -> Store {
+    let store = filled(machine);
+    machine.mem.set_capacity(new, 2 << 30);
+    store.add_directory(&DirectoryOptions::new(new)).unwrap();
+    crowd_root(machine);
+    store.clean(None).unwrap();
+    assert_eq!(files(machine.mem.as_ref(), &new.join(".spanlog/index")).len(), FULL_FILES);
+    machine.mem.set_capacity(Path::new(ROOT), 1 << 30);
+    store
+}
+
+#[test]
+fn removing_a_directory_without_segments_costs_no_rebuild() {
+    let machine = Machine::default();
+    let store = relieved_by(&machine, Path::new("/new"));
+    store.remove_directory("/new").unwrap();
+    assert_eq!((in_root(&machine.mem), moved(&machine.mem).len()), (1, FULL_FILES));
+    check_keys(&store);
+}
+
+#[test]
+fn expired_files_leave_a_directory_once_it_is_no_longer_read_only() {
+    let machine = Machine::default();
+    let store = relieved_by(&machine, Path::new("/new"));
+    let count = || files(machine.mem.as_ref(), Path::new("/new/.spanlog/index")).len();
+    store.set_role("/new", Role::ReadOnly).unwrap();
+    store.trim(store.watermarks().unwrap().appended).unwrap();
+    assert_eq!(count(), FULL_FILES);
+    store.set_role("/new", Role::ReadWrite).unwrap();
+    store.clean(None).unwrap();
+    assert!(count() < FULL_FILES);
+}
+
 #[test]
 fn cleaning_empties_a_directory_whose_role_is_draining() {
     let machine = Machine::default();
@@ -360,12 +395,43 @@ fn a_lookup_rebuilds_the_index_if_a_file_is_deleted_while_the_store_is_open() {
 }
 
 #[test]
+fn a_bad_sector_in_a_moved_file_causes_a_rebuild() {
+    type Finder = fn(&Store, &Path);
+    let finders: [Finder; 3] = [
+        |store, _| assert_eq!(find(store, 0).unwrap(), 1),
+        |store, _| drop(store.scrub().unwrap()),
+        |store, dir| store.drain(dir).unwrap(),
+    ];
+    for (number, finder) in finders.into_iter().enumerate() {
+        let machine = with_long_files();
+        let store = relieved(&machine);
+        let file = moved(&machine.mem).swap_remove(0);
+        machine.disk.fail_reads(&file);
+        finder(&store, directory_of(&file));
+        append(&store, 0..0);
+        store.clean(None).unwrap();
+        assert_eq!(
+            (in_root(&machine.mem), moved(&machine.mem).len()),
+            (FULL_FILES + 1, 0),
+            "{number}"
+        );
+        check_keys(&store);
+    }
+}
+
+#[test]
 fn a_broker_gets_all_files_in_the_root() {
     let machine = Machine::default();
     let store = relieved(&machine);
     let root = Path::new(ROOT);
     machine.mem.set_capacity(root, machine.mem.space(root).unwrap().used / 9 * 10 + 4096);
     assert_eq!(store.hand_over().unwrap_err().kind(), ErrorKind::Full);
+    let delayed = Message::new(TOPIC, 0, b"").delay(Duration::from_secs(1));
+    machine.mem.set_capacity(root, 1 << 30);
+    store.append(&delayed).unwrap();
+    machine.clock.advance(2000);
+    store.run(Task::Deliver).unwrap();
+    assert_eq!(store.delayed(None, 1).unwrap().len(), 0, "the store still delivers");
     crowd_root(&machine);
     store.hand_over().unwrap();
     store.clean(None).unwrap();
@@ -416,6 +482,7 @@ fn a_power_failure_during_a_move_costs_no_file() {
             check_keys(&store);
             assert_eq!(moved(&image).len(), FULL_FILES, "{operation:?}");
             store.close().unwrap();
+            assert_eq!(in_root(&image), 1, "{operation:?}");
             check_sound(&image);
         }
     }

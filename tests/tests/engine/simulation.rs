@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 21] = [
+const MENDED_SEEDS: [u64; 22] = [
     320,
     547,
     549,
@@ -39,6 +39,7 @@ const MENDED_SEEDS: [u64; 21] = [
     8_000_174,
     8_000_764,
     9_000_359,
+    9_001_777,
     209_260_933_462,
 ];
 

@@ -312,7 +312,7 @@ fn put_keyed(store: &Store) -> Result<(), Error> {
     Ok(())
 }
 
-/// Likewise for a store without a key index. Consume queues cannot leave the root.
+/// Appends five batches, so that the consume queues alone fill the root. They cannot leave it.
 fn put_unkeyed(store: &Store) -> Result<(), Error> {
     (0..5).try_for_each(|_| put_keyed(store))
 }

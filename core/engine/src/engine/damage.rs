@@ -110,11 +110,15 @@ pub fn damaged_position(
     is_damage_at(&engine.log, entry.position, error).then_some(entry.position)
 }
 
-/// Returns true if `error` is about one file of an index, and not about the whole root.
+/// Returns true if `error` is about one file of an index, and not about its whole disk.
 #[cold]
 pub(crate) fn is_bad_sector_of_index(engine: &Engine, error: &Error) -> bool {
-    is_device_error(error)
-        && error.path().is_some_and(|path| should_rebuild(engine.disk.as_ref(), &engine.root, path))
+    let Some(path) = error.path().filter(|_| is_device_error(error)) else { return false };
+    let files = engine.keys.files();
+    match files.iter().find(|file| file.directory().is_some() && file.path() == path) {
+        Some(moved) => moved.has_bad_sector(),
+        None => should_rebuild(engine.disk.as_ref(), &engine.root, path),
+    }
 }
 
 /// Reads the file once. A read-only store follows it, and leaves its examination to the writer:

@@ -39,7 +39,7 @@ pub const QUEUE_META: &str = "queue";
 pub(crate) const RESERVE: [&str; 5] =
     ["reserve-1", "reserve-2", "reserve-3", "reserve-4", SEGMENT_RESERVE];
 /// The file with the blocks for new segments. It may also be below a segment directory.
-pub const SEGMENT_RESERVE: &str = "reserve-segment";
+pub(crate) const SEGMENT_RESERVE: &str = "reserve-segment";
 
 /// Exists in the root while a store is open, as in RocketMQ. If it exists at open, the store was
 /// not closed cleanly.
@@ -57,7 +57,7 @@ pub(crate) const KEYS: &str = "index";
 
 /// Returns the folder for the files of the key index that have moved to a segment directory.
 #[must_use]
-pub fn moved_keys_dir(directory: &Path) -> PathBuf {
+pub(crate) fn moved_keys_dir(directory: &Path) -> PathBuf {
     private_dir(directory).join(KEYS)
 }
 

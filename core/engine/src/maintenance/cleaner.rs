@@ -43,7 +43,9 @@ use crate::options::{Options, millis};
 
 pub use forecast::Release;
 pub use gain::{Movable, Occupancy, Oldest, VacateRequest};
-pub use key_files::{drain_key_file, remove_moved_keys};
+pub use key_files::{
+    check_room_for_key_files, drain_key_file, look_for_stray_key_files, remove_moved_keys,
+};
 pub(crate) use key_files::{forget_key_files, remove_key_files};
 pub use moves::date_record;
 pub use rounds::clean_step;
@@ -607,7 +609,7 @@ impl Cleaner {
                 // The time may be that of the first record of the next segment.
                 let next = segments.get(at + 1).map_or(segment.end(), |next| next.base());
                 let high_ms = times.high_before(segment.base()..next + 1, now_ms);
-                // Nor does a step date it then, which may have ended another jump back.
+                // After a jump, steps of the clock are ignored: they may belong to an earlier one.
                 if !high_ms.is_some_and(|high_ms| is_jump(last_ms, high_ms, options)) {
                     last_ms = last_ms.max(high_ms.unwrap_or(last_ms));
                     last_ms = times.clock_steps.correct(segment.base(), last_ms);

@@ -433,11 +433,10 @@ fn find_copy(engine: &Engine, file: &Arc<IndexFile>) -> Result<Option<Arc<IndexF
 fn needs_rebuild(engine: &Engine, file: &Arc<IndexFile>, error: &Error) -> bool {
     match error.kind() {
         ErrorKind::Corrupt => true,
-        _ if file.directory().is_none() => is_bad_sector_of_index(engine, error),
-        ErrorKind::Offline => {
+        ErrorKind::Offline if file.directory().is_some() => {
             engine.keys.is_writable() && file.is_at_fault(error) && engine.keys.has_file(file)
         }
-        _ => false,
+        _ => is_bad_sector_of_index(engine, error),
     }
 }
 

@@ -318,7 +318,7 @@ pub(crate) fn read_catalogue(engine: &Engine) -> Result<Option<Catalogue>> {
     Ok(bytes.as_deref().and_then(decode_catalogue))
 }
 
-/// Replaces it. Requires: the checkpoint lock is held.
+/// Replaces the saved catalogue. Requires: the checkpoint lock is held.
 pub(crate) fn save_catalogue(engine: &Engine, catalogue: &Catalogue) -> Result<()> {
     let path = private_dir(&engine.root).join(CATALOGUE);
     engine.disk.replace(&path, &encode_catalogue(catalogue))

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::directory::{Directories, Drive};
-use crate::disk::{Access, Disk, File, Map, is_pooled};
+use crate::disk::{Access, Disk, File, Map, is_device_error, is_pooled};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::moved_keys_dir;
 use crate::files::segment::{Budget, Segment, SegmentLocation};
@@ -333,6 +333,29 @@ impl IndexFile {
             _ => self.call_to_read(move || drive.list(&drive.path).map(|_| drive.is_online())),
         };
         !self.is_offline() && outcome.unwrap_or(false)
+    }
+
+    /// Returns true if a part of a moved file cannot be read, although its disk works.
+    pub(crate) fn has_bad_sector(&self) -> bool {
+        let outcome = self.read_parts(1 << 20, |_, _| Ok(()));
+        outcome.is_err_and(|error| is_device_error(&error) && self.is_at_fault(&error))
+    }
+
+    /// Calls `visit` with the offset and the bytes of each part of a full file.
+    pub(crate) fn read_parts(
+        &self,
+        part_bytes: u64,
+        mut visit: impl FnMut(u64, Vec<u8>) -> Result<()>,
+    ) -> Result<()> {
+        let segment = Arc::clone(&self.segment);
+        let opened = self.call_to_read(move || segment.open_privately())?;
+        let len = self.segment.len_bytes();
+        for at in (0..len).step_by(part_bytes as usize) {
+            let mut bytes = vec![0; part_bytes.min(len - at) as usize];
+            let opened = Arc::clone(&opened);
+            visit(at, self.call_to_read(move || opened.read_at(at, &mut bytes).map(|()| bytes))?)?;
+        }
+        Ok(())
     }
 
     /// Runs `work`, which reads the file. Fails with `Offline` if its segment directory hangs.

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -44,11 +45,14 @@ pub(super) fn move_next(engine: &Engine, schedule: &mut Schedule) -> bool {
     let now_ms = engine.clock.steady_ms();
     let failed = &mut schedule.failed_key_moves;
     failed.retain(|_, failed_ms| failed_ms.abs_diff(now_ms) < PAUSE_MS);
+    let mut draining = engine.directories.all();
+    draining.retain(|row| row.role == Role::Draining && !row.is_missing());
     loop {
         let is_allowed = |file: &IndexFile, target: &Directory| {
             !failed.contains_key(&(file.directory(), place_of(target)))
         };
-        let planned = plan_relief(engine, &is_allowed).or_else(|| plan_drain(engine, &is_allowed));
+        let planned =
+            plan_relief(engine, &is_allowed).or_else(|| plan_drain(engine, &draining, &is_allowed));
         let Some((file, target)) = planned else { return false };
         let Err(error) = move_file(engine, &file, &target) else { return true };
         log::warn!("cannot move a file of the key index: {error}");
@@ -59,8 +63,8 @@ pub(super) fn move_next(engine: &Engine, schedule: &mut Schedule) -> bool {
     }
 }
 
-/// Moves a file out of a draining directory, unless `directory` has none left. Returns true if it
-/// has.
+/// Moves a file out of `directory`, or rebuilds the index if that file is damaged. Returns false if
+/// none is left.
 ///
 /// # Errors
 /// `Full` if no other place has room for it, `Closed`, or an error of a disk.
@@ -68,30 +72,46 @@ pub fn drain_key_file(engine: &Engine, directory: &Directory) -> Result<bool> {
     if engine.keys.files().iter().all(|file| file.directory() != Some(directory.id)) {
         return Ok(false);
     }
-    let Some((file, target)) = plan_drain(engine, &|_, _| true) else {
+    // It may still take segments.
+    let is_allowed = |_: &IndexFile, target: &Directory| place_of(target) != Some(directory.id);
+    let Some((file, target)) = plan_drain(engine, slice::from_ref(directory), &is_allowed) else {
         let text = "no other disk has room for the files of the key index in the directory";
         return Err(Error::new(ErrorKind::Full, text).at(&directory.path));
     };
-    move_file(engine, &file, &target).map(|()| true)
+    match move_file(engine, &file, &target) {
+        Err(error) if is_bad_sector_of_index(engine, &error) => {
+            log::warn!("rebuilding the key index: {error}");
+            Checkpointer::new(engine).rebuild_keys()?;
+            engine.notifiers.index.notify();
+            try_remove_strays(engine);
+        }
+        outcome => outcome?,
+    }
+    Ok(true)
+}
+
+/// Fails with `Full` unless the root has room for the files that have left it.
+pub fn check_room_for_key_files(engine: &Engine) -> Result<()> {
+    let count = engine.keys.files().iter().filter(|file| file.directory().is_some()).count();
+    if count == 0 {
+        return Ok(());
+    }
+    engine.probe();
+    let root = root_of(engine);
+    let bytes = count as u64 * engine.keys.shape().file_len();
+    if is_in_root(engine, &root) && root.pressure_after(bytes) == Pressure::Refuse {
+        let text = format!("the root has no room for {bytes} bytes of the key index");
+        let advice = "link its folder to a larger disk, or turn the option key_index off";
+        let error = Error::new(ErrorKind::Full, text).at(&engine.root.join(KEYS));
+        return Err(error.with_advice(advice));
+    }
+    Ok(())
 }
 
 /// Moves all files back to the root, where a RocketMQ broker looks for them.
 pub(super) fn return_key_files(engine: &Engine) -> Result<()> {
-    let mut moved = engine.keys.files().to_vec();
-    moved.retain(|file| file.directory().is_some());
-    if !moved.is_empty() {
-        engine.probe();
-        let root = root_of(engine);
-        let bytes = moved.len() as u64 * engine.keys.shape().file_len();
-        if is_in_root(engine, &root) && root.pressure_after(bytes) == Pressure::Refuse {
-            let text = format!("the root has no room for {bytes} bytes of the key index");
-            let advice = "link its folder to a larger disk, or turn the option key_index off";
-            let error = Error::new(ErrorKind::Full, text).at(&engine.root.join(KEYS));
-            return Err(error.with_advice(advice));
-        }
-        for file in &moved {
-            move_file(engine, file, &root)?;
-        }
+    for file in engine.keys.files().iter().filter(|file| file.directory().is_some()) {
+        move_file(engine, file, &root_of(engine))?;
     }
     remove_strays(engine)
 }
@@ -99,10 +119,8 @@ pub(super) fn return_key_files(engine: &Engine) -> Result<()> {
 /// Tells whether a file may move to a place.
 type Allowed<'a> = &'a dyn Fn(&IndexFile, &Directory) -> bool;
 
-/// Returns the oldest file in a draining directory, with a place for it.
-fn plan_drain(engine: &Engine, is_allowed: Allowed<'_>) -> Option<Move> {
-    let mut draining = engine.directories.all();
-    draining.retain(|row| row.role == Role::Draining && !row.is_missing());
+/// Returns the oldest file in the `draining` directories, with a place for it.
+fn plan_drain(engine: &Engine, draining: &[Directory], is_allowed: Allowed<'_>) -> Option<Move> {
     let files = engine.keys.files();
     let file =
         files.iter().find(|file| draining.iter().any(|row| file.directory() == Some(row.id)))?;
@@ -218,18 +236,11 @@ fn create_copy(engine: &Engine, moved: &IndexFile, target: &Directory) -> Result
 }
 
 fn fill_copy(engine: &Engine, file: &IndexFile, copy: &Segment) -> Result<()> {
-    let segment = Arc::clone(&file.segment);
-    let source = file.call_to_read(move || segment.open_privately())?;
-    let step_bytes = engine.disk.limits().step_bytes;
-    for at in (0..copy.len_bytes()).step_by(step_bytes as usize) {
+    file.read_parts(engine.disk.limits().step_bytes, |at, bytes| {
         // Closing waits for this call.
         engine.check_open()?;
-        let mut bytes = vec![0; step_bytes.min(copy.len_bytes() - at) as usize];
-        let source = Arc::clone(&source);
-        let bytes = file.call_to_read(move || source.read_at(at, &mut bytes).map(|()| bytes))?;
-        write_and_compare(&engine.directories, copy, at, bytes)?;
-    }
-    Ok(())
+        write_and_compare(&engine.directories, copy, at, bytes).map(drop)
+    })
 }
 
 /// Gives the `copy` the name of `moved`, and has the index use it instead of `file`. Requires: the
@@ -288,6 +299,11 @@ fn link_in_directory(engine: &Engine, id: u64, copy: &Arc<Segment>) -> Result<()
         // The process that has created the folders may have been killed.
         folder.ancestors().take(3).try_for_each(|dir| drive.sync_dir(dir))
     })
+}
+
+/// Has the next round look for strays, which a directory keeps while its role is read-only.
+pub fn look_for_stray_key_files(engine: &Engine) {
+    engine.keys.has_stray_moved_files.store(true, Ordering::Release);
 }
 
 /// Like [`remove_strays`], but leaves errors to the next call.

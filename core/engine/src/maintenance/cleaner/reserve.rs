@@ -38,8 +38,7 @@ impl Cleaner {
     /// broker gets the store.
     ///
     /// # Errors
-    /// `Closed`, `Full` if the root has no room for the key index, or `Offline` or `Io` if a file
-    /// cannot be removed.
+    /// `Closed`, or an error of a disk if a file cannot be moved or removed.
     pub fn hand_over(&self) -> Result<()> {
         let mut schedule = self.deleting.lock();
         self.engine.check_open()?;

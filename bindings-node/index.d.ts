@@ -2663,7 +2663,7 @@ export interface Inspection {
   capacityBytes?: number;
   /** The time since the moment that the last complete backup has copied, if one was made. */
   backupAgeMs?: number;
-  /** The part of `storeBytes` that the entries of the indexes take. They are in the root. */
+  /** The part of `storeBytes` that the entries of the indexes take in the root. */
   indexBytes: number;
   /** The disk of the root. It has no segments, unless a directory has the same `device`. */
   rootDisk: DirectoryReport;
@@ -2694,7 +2694,7 @@ export interface Inspection {
   poisoned?: string;
   /**
    * What is wrong with the journal of the cursors and the state, if it is corrupt or unreadable, or
-   * has lost changes.
+   * has lost changes. A read-only store checks a long journal only every few minutes.
    */
   journalDamage?: string;
 }

@@ -416,8 +416,7 @@ class Inspection:
             some saved files.
         backup_age: The time since the moment that the last complete backup has copied, if one was
             made.
-        index_bytes: The part of `store_bytes` that the entries of the indexes take. They are in the
-            root.
+        index_bytes: The part of `store_bytes` that the entries of the indexes take in the root.
         root_disk: The disk of the root. It has no segments, unless a directory has the same
             `device`.
         directories: The directories.
@@ -434,7 +433,8 @@ class Inspection:
         unfreed: The likely cause if deleting segments frees no space.
         poisoned: Why the store is poisoned, if it is. It must then be reopened.
         journal_damage: What is wrong with the journal of the cursors and the state, if it is
-            corrupt or unreadable, or has lost changes.
+            corrupt or unreadable, or has lost changes. A read-only store checks a long journal only
+            every few minutes.
     """
 
     root: str

@@ -8,7 +8,7 @@ use spanlog_engine::directory::retention::Usage;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::missing::Restoration;
 use spanlog_engine::log::LogState;
-use spanlog_engine::maintenance::cleaner::look_for_stray_key_files;
+use spanlog_engine::maintenance::cleaner::{has_key_files, look_for_stray_key_files};
 use spanlog_engine::maintenance::heal::{heal_from_old_files, restore_backup};
 use spanlog_engine::maintenance::loss::{abandon_missing, remove_directory};
 use spanlog_engine::options::{DirectoryOptions, Role};
@@ -62,7 +62,8 @@ impl LocalStore {
         if let Ok(directory) = self.engine.directories().drives().find_path(path)
             && directory.is_online()
             && self.end_of(directory.id) == Position::ZERO
-            && let Err(error) = self.drain_key_files(&directory)
+            && has_key_files(&self.engine, &directory)
+            && let Err(error) = self.drain(path)
         {
             log::warn!("cannot keep the files of the key index in the directory: {error}");
         }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use spanlog_engine::directory::retention::{Directory, Move};
+use spanlog_engine::directory::retention::Move;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::drain_key_file;
@@ -30,18 +30,12 @@ impl LocalStore {
         }
         self.set_role(path, Role::Draining)?;
         self.wait_for_moves(|| self.mover.is_drained(directory.id, &directory.path))?;
-        self.drain_key_files(&directory)?;
+        // One at a time, so that retention continues.
+        while self.cleaner.between_deletions(|| drain_key_file(&self.engine, &directory))? {}
         match why_still_needed(&self.engine, &directory) {
             Some(text) => Err(Error::new(ErrorKind::Offline, text).at(&directory.path)),
             None => Ok(()),
         }
-    }
-
-    /// Moves the files of the key index out of a directory.
-    pub(super) fn drain_key_files(&self, directory: &Directory) -> Result<()> {
-        // One at a time, so that retention continues.
-        while self.cleaner.between_deletions(|| drain_key_file(&self.engine, directory))? {}
-        Ok(())
     }
 
     pub(crate) fn plan_rebalance(&self) -> Result<Vec<Move>> {

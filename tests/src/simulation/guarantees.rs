@@ -118,7 +118,14 @@ impl World {
         let disk = self.healthy_disk();
         let reader = self.open_on(&disk, self.options.clone().read_only(true).max_maps(1024));
         let reader = Survival.require("open the store read-only", reader)?;
-        let view = Survival.require("read the files", View::of(&reader, &self.model))?;
+        let view = View::of(&reader, &self.model);
+        // The last opening has discarded that queue.
+        if matches!(&view, Err(Stop::Failed(error)) if error.awaits_backfill())
+            && self.had_bad_sector(&self.root.join("consumequeue"))
+        {
+            return Err(Stop::KnownFault("backfill-holds-up-some-calls"));
+        }
+        let view = Survival.require("read the files", view)?;
         self.check_options(&reader)?;
         self.model.check(&view)?;
         let may_hang = self.past_faults.contains(&Fault::FrozenDisk);

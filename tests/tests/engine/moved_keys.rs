@@ -397,10 +397,11 @@ fn a_lookup_rebuilds_the_index_if_a_file_is_deleted_while_the_store_is_open() {
 #[test]
 fn a_bad_sector_in_a_moved_file_causes_a_rebuild() {
     type Finder = fn(&Store, &Path);
-    let finders: [Finder; 3] = [
+    let finders: [Finder; 4] = [
         |store, _| assert_eq!(find(store, 0).unwrap(), 1),
         |store, _| drop(store.scrub().unwrap()),
         |store, dir| store.drain(dir).unwrap(),
+        |store, _| store.hand_over().unwrap(),
     ];
     for (number, finder) in finders.into_iter().enumerate() {
         let machine = with_long_files();
@@ -415,6 +416,21 @@ fn a_bad_sector_in_a_moved_file_causes_a_rebuild() {
             (FULL_FILES + 1, 0),
             "{number}"
         );
+        check_keys(&store);
+    }
+}
+
+#[test]
+fn a_drain_rebuilds_the_index_if_a_file_is_deleted_or_truncated() {
+    for is_deleted in [false, true] {
+        let machine = Machine::default();
+        let store = relieved(&machine);
+        let file = moved(&machine.mem).swap_remove(0);
+        machine.mem.lose(&file);
+        if !is_deleted {
+            machine.mem.write(&file, b"short");
+        }
+        store.drain(directory_of(&file)).unwrap();
         check_keys(&store);
     }
 }

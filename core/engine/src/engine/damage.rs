@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::{BoundedRoot, registry_path};
@@ -11,6 +12,7 @@ use crate::engine::entries::review_entries;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{DAMAGE, is_unreadable, private_dir, should_rebuild};
 use crate::index::consume_queue::backfill;
+use crate::index::key_index::IndexFile;
 use crate::log::{
     DamageCause, DamageList, Damaged, DamagedRange, Effort, LogState, confirm_damage, examine_with,
     is_damage_at,
@@ -108,6 +110,17 @@ pub fn damaged_position(
 ) -> Option<Position> {
     let (_, entry) = engine.queues.find(topic, queue)?.next_entry(offset, offset + 1).ok()??;
     is_damage_at(&engine.log, entry.position, error).then_some(entry.position)
+}
+
+/// Returns true if the `error` of an index file shows that the index is damaged.
+pub(crate) fn is_key_file_damaged(engine: &Engine, file: &Arc<IndexFile>, error: &Error) -> bool {
+    match error.kind() {
+        ErrorKind::Corrupt => true,
+        ErrorKind::Offline if file.directory().is_some() => {
+            engine.keys.is_writable() && file.is_at_fault(error) && engine.keys.has_file(file)
+        }
+        _ => is_bad_sector_of_index(engine, error),
+    }
 }
 
 /// Returns true if `error` is about one file of an index, and not about its whole disk.

@@ -11,7 +11,7 @@ use crate::base::offsets::{Position, QueueOffset};
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, read_catalogue};
-use crate::engine::damage::{is_bad_sector_of_index, is_lasting_damage};
+use crate::engine::damage::{is_key_file_damaged, is_lasting_damage};
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
 use crate::index::consume_queue::is_hidden;
@@ -332,7 +332,7 @@ impl<'a> Finder<'a> {
         if let Some(copy) = find_copy(engine, file)? {
             return self.search_file(&copy, start);
         }
-        if needs_rebuild(engine, file, &error) {
+        if is_key_file_damaged(engine, file, &error) {
             self.is_index_damaged = true;
             return Err(error);
         }
@@ -427,17 +427,6 @@ fn find_copy(engine: &Engine, file: &Arc<IndexFile>) -> Result<Option<Arc<IndexF
         engine.keys.follow_move(file, &catalogue);
     }
     Ok(engine.keys.copy_of(file))
-}
-
-/// Returns true if the `error` of an index file shows that the index is damaged.
-fn needs_rebuild(engine: &Engine, file: &Arc<IndexFile>, error: &Error) -> bool {
-    match error.kind() {
-        ErrorKind::Corrupt => true,
-        ErrorKind::Offline if file.directory().is_some() => {
-            engine.keys.is_writable() && file.is_at_fault(error) && engine.keys.has_file(file)
-        }
-        _ => is_bad_sector_of_index(engine, error),
-    }
 }
 
 /// Returns the ranges that the key index has passed, and that may be readable now or later. They

@@ -16,7 +16,7 @@ use crate::directory::retention::{Directory, Pressure};
 use crate::disk::{Disk, lacks_space, store_dir_exists};
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, read_catalogue, save_catalogue};
-use crate::engine::damage::is_bad_sector_of_index;
+use crate::engine::damage::is_key_file_damaged;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentLocation};
 use crate::files::{KEYS, moved_keys_dir, private_dir};
@@ -54,13 +54,16 @@ pub(super) fn move_next(engine: &Engine, schedule: &mut Schedule) -> bool {
         let planned =
             plan_relief(engine, &is_allowed).or_else(|| plan_drain(engine, &draining, &is_allowed));
         let Some((file, target)) = planned else { return false };
-        let Err(error) = move_file(engine, &file, &target) else { return true };
+        let Err(error) = move_or_rebuild(engine, &file, &target) else { return true };
         log::warn!("cannot move a file of the key index: {error}");
         failed.insert((file.directory(), place_of(&target)), now_ms);
-        if is_bad_sector_of_index(engine, &error) {
-            rebuild(engine);
-        }
     }
+}
+
+/// Returns true if files have moved to `directory`.
+#[must_use]
+pub fn has_key_files(engine: &Engine, directory: &Directory) -> bool {
+    engine.keys.files().iter().any(|file| file.directory() == Some(directory.id))
 }
 
 /// Moves a file out of `directory`, or rebuilds the index if that file is damaged. Returns false if
@@ -69,25 +72,16 @@ pub(super) fn move_next(engine: &Engine, schedule: &mut Schedule) -> bool {
 /// # Errors
 /// `Full` if no other place has room for it, `Closed`, or an error of a disk.
 pub fn drain_key_file(engine: &Engine, directory: &Directory) -> Result<bool> {
-    if engine.keys.files().iter().all(|file| file.directory() != Some(directory.id)) {
+    if !has_key_files(engine, directory) {
         return Ok(false);
     }
-    // It may still take segments.
+    // Its role may have been changed back.
     let is_allowed = |_: &IndexFile, target: &Directory| place_of(target) != Some(directory.id);
     let Some((file, target)) = plan_drain(engine, slice::from_ref(directory), &is_allowed) else {
         let text = "no other disk has room for the files of the key index in the directory";
         return Err(Error::new(ErrorKind::Full, text).at(&directory.path));
     };
-    match move_file(engine, &file, &target) {
-        Err(error) if is_bad_sector_of_index(engine, &error) => {
-            log::warn!("rebuilding the key index: {error}");
-            Checkpointer::new(engine).rebuild_keys()?;
-            engine.notifiers.index.notify();
-            try_remove_strays(engine);
-        }
-        outcome => outcome?,
-    }
-    Ok(true)
+    move_or_rebuild(engine, &file, &target).map(|()| true)
 }
 
 /// Fails with `Full` unless the root has room for the files that have left it.
@@ -111,7 +105,9 @@ pub fn check_room_for_key_files(engine: &Engine) -> Result<()> {
 /// Moves all files back to the root, where a RocketMQ broker looks for them.
 pub(super) fn return_key_files(engine: &Engine) -> Result<()> {
     for file in engine.keys.files().iter().filter(|file| file.directory().is_some()) {
-        move_file(engine, file, &root_of(engine))?;
+        if engine.keys.has_file(file) {
+            move_or_rebuild(engine, file, &root_of(engine))?;
+        }
     }
     remove_strays(engine)
 }
@@ -199,6 +195,18 @@ fn root_of(engine: &Engine) -> Directory {
 fn is_in_root(engine: &Engine, root: &Directory) -> bool {
     let folder = engine.root.join(KEYS);
     matches!(engine.disk.stat(&folder), Ok(Some(stat)) if stat.device == root.device)
+}
+
+/// Like [`move_file`], but has the index rebuilt if `file` is damaged.
+fn move_or_rebuild(engine: &Engine, file: &Arc<IndexFile>, target: &Directory) -> Result<()> {
+    let Err(error) = move_file(engine, file, target) else { return Ok(()) };
+    if error.path() != Some(file.path()) || !is_key_file_damaged(engine, file, &error) {
+        return Err(error);
+    }
+    log::warn!("rebuilding the key index: {error}");
+    rebuild(engine)?;
+    try_remove_strays(engine);
+    Ok(())
 }
 
 /// Moves a full file to `target`, which may be the root.
@@ -383,14 +391,15 @@ pub(crate) fn forget_key_files(engine: &Engine) {
     let files = engine.keys.files();
     if files.iter().filter_map(|file| file.directory()).any(|id| registry.find(id).is_none()) {
         log::warn!("rebuilding the key index, because a removed directory had some of its files");
-        rebuild(engine);
+        if let Err(error) = rebuild(engine) {
+            // Lookups, the scrub and the next opening find the damage too.
+            log::warn!("cannot rebuild the key index yet: {error}");
+        }
     }
 }
 
-fn rebuild(engine: &Engine) {
-    match Checkpointer::new(engine).rebuild_keys() {
-        Ok(()) => engine.notifiers.index.notify(),
-        // Lookups, the scrub and the next opening find the damage too.
-        Err(error) => log::warn!("cannot rebuild the key index yet: {error}"),
-    }
+fn rebuild(engine: &Engine) -> Result<()> {
+    Checkpointer::new(engine).rebuild_keys()?;
+    engine.notifiers.index.notify();
+    Ok(())
 }

@@ -188,6 +188,8 @@ pub struct Conditions {
     pub bad_sector: Option<(PathBuf, u64)>,
     /// That sector stays with its file when the file is renamed, and ends with it.
     pub bad_sector_moves: bool,
+    /// That sector ends when its whole page is written.
+    pub bad_sector_heals: bool,
     /// Like `bad_sector`, but the cache still has its bytes.
     pub cached_bad_sector: Option<(PathBuf, u64)>,
     /// A mount point that shows an empty directory of another disk. Open files still work.
@@ -220,6 +222,14 @@ impl Conditions {
         }
         let (path, at) = self.bad_sector.clone().filter(|(bad, _)| bad == path)?;
         Some((path, at..at + SECTOR_BYTES))
+    }
+
+    /// Returns the new conditions if a write to a file of `len` bytes heals the bad sector.
+    fn after_write(&self, path: &Path, written: Range<u64>, len: u64) -> Option<Self> {
+        let (bad, at) = self.bad_sector.as_ref().filter(|_| self.bad_sector_heals)?;
+        let page = at / 4096 * 4096;
+        let is_healed = bad == path && written.start <= page && len.min(page + 4096) <= written.end;
+        is_healed.then(|| Self { bad_sector: None, ..self.clone() })
     }
 
     /// Returns true if `path` is the empty mount point, or below it.
@@ -847,6 +857,14 @@ impl File for FaultFile {
             let end = if is_killed { at.max(middle / 4096 * 4096) } else { middle };
             self.inner.write_at(at, &bytes[..(end - at) as usize])?;
             return Err(error);
+        }
+        let conditions = self.disk.plan().conditions.after_write(
+            &self.path(),
+            at..at + bytes.len() as u64,
+            self.len_bytes(),
+        );
+        if let Some(conditions) = conditions {
+            self.disk.set_conditions(conditions);
         }
         self.inner.write_at(at, bytes)
     }

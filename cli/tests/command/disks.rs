@@ -165,6 +165,28 @@ fn a_root_that_will_be_full_first_limits_the_headroom_and_is_a_problem() {
 }
 
 #[test]
+fn a_key_index_that_can_leave_the_root_does_not_limit_the_headroom() {
+    let cli = Cli::new();
+    fs::create_dir(cli.path("store")).unwrap();
+    let Some(_disk) = SmallDisk::mount(&cli.path("store"), "8m") else {
+        return println!("skipped: no permission to mount a file system");
+    };
+    let options = Options::new().segment_size(1 << 18).max_body(1 << 16).queue_file_size(20_000);
+    let store = Store::open(cli.path("store"), options.directory(cli.path("log"))).unwrap();
+    let messages = vec![Message::new("web", 0, b"tea").keys(&["a", "b", "c"]); 100];
+    while store.inspect().unwrap().root_disk.used_ratio < Some(0.6) {
+        store.append_many(&messages).unwrap();
+        store.wait_keys_indexed().unwrap();
+    }
+    store.close().unwrap();
+    let (_, found) = report(&cli);
+    let totals = &found["totals"];
+    // A fifth of the root is left below `force`. The queues take an eighth of what the log does.
+    let headroom = totals["headroom_bytes"].as_u64().unwrap();
+    assert!((10 << 20..32 << 20).contains(&headroom), "{found}");
+}
+
+#[test]
 fn a_scrub_finds_damage_and_the_reports_show_its_age() {
     let cli = Cli::filled(2000);
     assert!(cli.run("inspect").text().contains("scrubbed  never"));

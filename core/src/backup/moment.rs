@@ -1,5 +1,6 @@
 //! One moment of a store: a durable end of its log, and all that belongs to it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use spanlog_engine::base::notifier::Notifier;
@@ -7,6 +8,7 @@ use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::disk::{Access, Deadline};
 use spanlog_engine::engine::losses::assigned_end;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::index::consume_queue::origin;
 use spanlog_engine::options::Durability;
 
 use crate::journal::{Content, Deletions, forgotten_ms};
@@ -30,6 +32,8 @@ pub struct Moment {
     pub deletions: Deletions,
     /// True if the store has ever forgotten a deleted topic.
     pub has_forgotten: bool,
+    /// Where the queues began, as far as that is known.
+    pub origins: BTreeMap<(String, u32), Position>,
     /// The offsets below which the store has no parked messages.
     pub parked_starts: NextOffsets,
 }
@@ -53,9 +57,9 @@ impl Moment {
         let read_ends = || -> Result<_> {
             let current = engine.queues().deletions();
             deletions.retain(|name, end| current.get(name).is_some_and(|now| *end <= *now));
-            Ok((queue_ends(store)?, log.visible().end()))
+            Ok((queue_ends(store)?, origins(store), log.visible().end()))
         };
-        let (mut queue_ends, mut end) = match &store.view {
+        let (mut queue_ends, origins, mut end) = match &store.view {
             Some(view) => view.between_refreshes(read_ends)?,
             None => store.cursors.without_forgetting(read_ends)?,
         };
@@ -72,7 +76,16 @@ impl Moment {
             let text = "the source has fallen behind its retention: repeat the copy";
             return Err(Error::new(ErrorKind::Gone, text).at(engine.root()));
         }
-        Ok(Self { start, end, queue_ends, journal, deletions, has_forgotten, parked_starts })
+        Ok(Self {
+            start,
+            end,
+            queue_ends,
+            journal,
+            deletions,
+            has_forgotten,
+            origins,
+            parked_starts,
+        })
     }
 }
 
@@ -100,6 +113,16 @@ fn queue_ends(store: &LocalStore) -> Result<NextOffsets> {
         ends.insert((queue.topic().to_owned(), queue.id()), assigned_end(&store.engine, &queue)?);
     }
     Ok(ends)
+}
+
+fn origins(store: &LocalStore) -> BTreeMap<(String, u32), Position> {
+    let mut origins = BTreeMap::new();
+    for queue in store.engine.queues().all() {
+        if origin(&queue) > Position::ZERO {
+            origins.insert((queue.topic().to_owned(), queue.id()), origin(&queue));
+        }
+    }
+    origins
 }
 
 /// Takes the messages from `position` on out of the `ends`.

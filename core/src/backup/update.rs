@@ -6,7 +6,7 @@
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::engine::deletions::records_end;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::index::consume_queue::ConsumeQueue;
+use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_messages_before};
 use spanlog_engine::maintenance::mirror::Mirror;
 use spanlog_engine::record::is_system_topic;
 
@@ -112,13 +112,22 @@ impl Update<'_> {
             return Ok(forgotten);
         }
         for queue in self.target.engine.queues().all() {
+            if is_system_topic(queue.topic()) {
+                continue;
+            }
             let name = (queue.topic().to_owned(), queue.id());
             let end = queue.reserved_end();
             if moment.queue_ends.get(&name).copied().unwrap_or_default() < end
-                && !is_system_topic(queue.topic())
                 && records_end(&self.target.engine, &queue)? <= moment.start
             {
                 forgotten.insert(name, end.get());
+            } else if let Some(&origin) = moment.origins.get(&name)
+                && self.target.engine.log().start() < origin
+                && let Some(end) = end_of_messages_before(&queue, origin)?
+            {
+                // The name has begun again, and the source has deleted its first messages.
+                let deleted = moment.deletions.get(&name).copied().unwrap_or(0);
+                forgotten.insert(name, end.max(deleted));
             }
         }
         Ok(forgotten)

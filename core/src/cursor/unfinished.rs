@@ -11,7 +11,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::ranges::joined;
 use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::error::Result;
-use spanlog_engine::index::consume_queue::{ConsumeQueue, sum_bytes};
+use spanlog_engine::index::consume_queue::{ConsumeQueue, backfilled_from, sum_bytes};
 
 use crate::cursor::awaited::first_awaited;
 use crate::cursor::cursors::Cursors;
@@ -183,8 +183,9 @@ impl<'a> Unfinished<'a> {
         jobs.copies = joined(jobs.copies);
         skipped = joined(skipped);
         for offsets in &mut skipped {
-            offsets.end = offsets.end.min(jobs.from);
+            *offsets = offsets.start.max(backfilled_from(queue))..offsets.end.min(jobs.from);
         }
+        skipped.retain(|offsets| !offsets.is_empty());
         jobs.pending.retain(|offset| {
             let at = skipped.partition_point(|offsets| offsets.end <= *offset);
             skipped.get(at).is_none_or(|offsets| *offset < offsets.start)
@@ -216,7 +217,8 @@ fn awaited_copies(engine: &Engine, progress: &Progress, min: u64) -> Vec<Range<u
 fn copies_in_gaps(engine: &Engine, queue: &ConsumeQueue, piece: &Piece) -> Result<Vec<Range<u64>>> {
     let mut copies = Vec::new();
     let Some(first_copy) = piece.copy else { return Ok(copies) };
-    for offset in missing_records(engine, queue, piece.offsets.clone())? {
+    let indexed = piece.offsets.start.max(backfilled_from(queue))..piece.offsets.end;
+    for offset in missing_records(engine, queue, indexed)? {
         // The entry of a record on a lost disk still has its length.
         if sum_bytes(queue, offset..offset + 1)? == 0 {
             let copy = first_copy + (offset - piece.offsets.start);

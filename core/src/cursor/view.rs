@@ -9,7 +9,7 @@ use std::ops::Range;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::engine::losses::has_had_losses;
+use spanlog_engine::engine::losses::{has_had_losses, lost_offsets};
 use spanlog_engine::error::{Error, Result};
 use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
 use spanlog_engine::read::{Batch, ReadLimits, copy_overhead, read_queue};
@@ -54,7 +54,7 @@ struct Excerpt {
     next: u64,
     /// The pending messages that retention has not deleted.
     pending: JobCounts,
-    /// The offsets of the first ones that are not dead.
+    /// The offsets of the first ones that are not dead, and of those that may be lost.
     sample: Vec<u64>,
     /// Those of them that have copies.
     moved_sample: Vec<Piece>,
@@ -68,17 +68,25 @@ struct Excerpt {
 }
 
 impl Excerpt {
-    fn of(progress: &mut Progress, min: u64, sampled: usize, now_ms: i64) -> Self {
+    fn of(progress: &mut Progress, min: u64, lost: &[Range<u64>], now_ms: i64) -> Self {
         let pending = progress.counts_from(min, now_ms);
         let mut moved_counts = JobCounts::default();
         for piece in progress.moved_below(min) {
             progress.add_counts(&mut moved_counts, piece.offsets);
         }
         let moved = progress.moved.copied_below(min, &|at| progress.alive_from(at));
-        let alive = progress.pending().range(min..).filter(|(_, one)| one.stage != Stage::Dead);
-        let sample: Vec<u64> =
-            alive.map(|(&at, _)| at).take(sampled.min(progress.alive())).collect();
+        let alive = |offsets: Range<u64>| {
+            let pending = progress.pending().range(offsets.start.max(min)..offsets.end.max(min));
+            pending.filter(|(_, one)| one.stage != Stage::Dead).map(|(&at, _)| at)
+        };
+        let is_lost = |at: &u64| {
+            lost.get(lost.partition_point(|run| run.end <= *at)).is_some_and(|run| run.contains(at))
+        };
+        let others = alive(min..u64::MAX).take(progress.alive()).filter(|at| !is_lost(at));
+        let mut sample: Vec<u64> = others.take(SAMPLED).collect();
         let sample_end = sample.last().map_or(min, |last| last + 1).min(progress.moved.end());
+        sample.extend(lost.iter().cloned().flat_map(alive));
+        sample.sort_unstable();
         let mut moved_sample =
             progress.moved.pieces(min..sample_end, &|at| progress.alive_from(at));
         moved_sample.retain(|piece| piece.copy.is_some());
@@ -212,10 +220,12 @@ impl CursorView<'_> {
             None => Bounds::default(),
         };
         let min = bounds.min.get();
-        // Any pending message may be among the lost ones.
-        let sampled = if has_had_losses(self.engine) { usize::MAX } else { SAMPLED };
+        let mut lost = Vec::new();
+        if has_had_losses(self.engine) && self.with_progress(id, |all, _| all.alive() > SAMPLED) {
+            lost = lost_offsets(self.engine, self.topic, id)?;
+        }
         let mut excerpt = self.with_progress(id, |progress, now_ms| {
-            Excerpt::of(progress, progress.moved.originals_from(bounds), sampled, now_ms)
+            Excerpt::of(progress, progress.moved.originals_from(bounds), &lost, now_ms)
         });
         let mut lag = Lag::default();
         let mut floor = excerpt.floor;

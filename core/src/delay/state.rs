@@ -13,7 +13,7 @@ use spanlog_engine::log::LogState;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::record::{Message, MessageView, property};
 
-use crate::delay::offline::Outage;
+use crate::delay::offline::{Outage, are_indexed, unindexed};
 use crate::delay::record::{END_TOPIC, MOVES, destination, is_parked};
 use crate::delay::replay::{lanes, read_parked, read_snapshot, snapshot_path};
 use crate::delay::set::{ParkedSet, UNMARKED};
@@ -43,7 +43,11 @@ enum Coverage {
     /// The snapshot was not read yet.
     None,
     /// Those that do not depend on the outage, which has caused this error.
-    Partial(Outage, Error),
+    Partial {
+        outage: Outage,
+        unindexed: Vec<(u64, u64)>,
+        error: Error,
+    },
     Complete,
 }
 
@@ -113,18 +117,18 @@ impl ParkingState {
         self.check_complete()
     }
 
-    /// Fails with `Offline` if the set lacks messages because of a missing disk.
+    /// Fails with `Offline` if the set lacks messages because of a missing disk or a backfill.
     pub(super) fn check_complete(&self) -> Result<()> {
         match &self.coverage {
-            Coverage::Partial(_, error) => Err(error.duplicate()),
+            Coverage::Partial { error, .. } => Err(error.duplicate()),
             Coverage::None | Coverage::Complete => Ok(()),
         }
     }
 
     /// Like [`ParkingState::refresh`], but may leave out messages that depend on offline records.
     pub(super) fn refresh_available(&mut self) -> Result<()> {
-        if let Coverage::Partial(outage, _) = &self.coverage
-            && *outage != Outage::of(&self.engine)
+        if let Coverage::Partial { outage, unindexed, .. } = &self.coverage
+            && (*outage != Outage::of(&self.engine) || are_indexed(unindexed, &self.engine))
         {
             // The replay has to see what this state has appended.
             self.wait_acknowledged(self.changed_to)?;
@@ -184,13 +188,14 @@ impl ParkingState {
             }
             Err(error) if error.kind() == ErrorKind::Offline && self.delivers => {
                 let outage = Outage::of(engine);
-                if outage.end() == Position::ZERO {
+                if outage.is_empty() {
                     return Err(error);
                 }
                 let snapshot = read_snapshot(engine)?.unwrap_or_default();
+                let unindexed = unindexed(&snapshot, engine);
                 self.set = outage.leave_out(snapshot, engine)?.replay(engine)?;
-                log::warn!("some delayed or prepared messages wait for a missing disk: {error}");
-                self.coverage = Coverage::Partial(outage, error);
+                log::warn!("some delayed or prepared messages have to wait: {error}");
+                self.coverage = Coverage::Partial { outage, unindexed, error };
             }
             Err(error) => return Err(error),
         }

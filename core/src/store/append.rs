@@ -157,7 +157,7 @@ impl LocalStore {
                 self.ids
                     .write_new(stored, |new| with_properties(clock, new, |new| write(new, charge)))
             };
-            // A quota depends on the older messages of its topic.
+            // The check of an id may depend on older messages.
             with_backfill(&self.engine, || {
                 when_writable(&self.engine, &self.cleaner, || self.with_quota(topic, write_charged))
             })

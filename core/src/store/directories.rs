@@ -5,7 +5,7 @@ use std::path::Path;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::Directories;
 use spanlog_engine::directory::retention::Usage;
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::index::missing::Restoration;
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::{has_key_files, look_for_stray_key_files};
@@ -65,6 +65,10 @@ impl LocalStore {
             && has_key_files(&self.engine, &directory)
             && let Err(error) = self.drain(path)
         {
+            // A rebuilt index would not fit either, and retention would delete messages for it.
+            if error.kind() == ErrorKind::Full {
+                return Err(error);
+            }
             log::warn!("cannot keep the files of the key index in the directory: {error}");
         }
         let was_waiting = self.engine.log().status().is(LogState::EndMissing);

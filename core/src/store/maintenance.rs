@@ -48,6 +48,10 @@ impl LocalStore {
             self.scrubber.wait();
         }
         review_damage(&self.engine);
+        while self.scrubber.has_due_repairs() {
+            self.check_waiting("scrub")?;
+            self.scrubber.wait();
+        }
         self.scrub_progress()
     }
 

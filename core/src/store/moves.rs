@@ -5,7 +5,7 @@ use std::path::Path;
 use spanlog_engine::directory::retention::Move;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::LogState;
-use spanlog_engine::maintenance::cleaner::drain_key_file;
+use spanlog_engine::maintenance::cleaner::{check_room_to_drain_key_files, drain_key_file};
 use spanlog_engine::maintenance::loss::why_still_needed;
 use spanlog_engine::maintenance::mover::MoveReport;
 use spanlog_engine::options::Role;
@@ -27,6 +27,7 @@ impl LocalStore {
         }
         if directory.role != Role::Draining {
             self.mover.check_drainable(&directory)?;
+            check_room_to_drain_key_files(&self.engine, &directory)?;
         }
         self.set_role(path, Role::Draining)?;
         self.wait_for_moves(|| self.mover.is_drained(directory.id, &directory.path))?;

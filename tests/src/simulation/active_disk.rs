@@ -14,7 +14,7 @@ use spanlog::internal::disk::{Access, Clock, Disk, MemDisk};
 use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store};
 
 use super::guarantees::Guarantee::{FailingDisk, Offsets, Survival};
-use super::guarantees::{Checked, Stop, ensure};
+use super::guarantees::{Checked, ensure};
 use super::maintenance::{check_sound, verify};
 use super::world::World;
 use crate::fault_disk::{Conditions, FaultDisk};
@@ -72,11 +72,6 @@ fn open(world: &World, disk: &FaultDisk, clock: &Arc<Clock>) -> spanlog::Result<
     Store::open_on(Arc::new(disk.clone()), Arc::clone(clock), &world.root, options(world))
 }
 
-/// Returns true if a call has reported that its records have died with their disk.
-fn is_left_behind(error: &spanlog::Error) -> bool {
-    error.kind() == ErrorKind::Offline && error.range().is_some()
-}
-
 fn options(world: &World) -> Options {
     world.options.clone().shared(false).deliver(false)
 }
@@ -101,13 +96,7 @@ impl Trial<'_> {
         let lost_bytes = self.begin()?;
         let old = self.store.segments()?.pop().expect("a message was appended").path;
         self.take_disk_away()?;
-        match self.append_and_probe() {
-            // A directory on the disk of the root cannot die alone, so no record is kept in memory.
-            Err(Stop::Failed(error)) if !self.world.has_many_disks && is_left_behind(&error) => {
-                return Ok(());
-            }
-            outcome => outcome?,
-        }
+        self.append_and_probe()?;
         if self.rng.clone().fork().bool() {
             // A sector that is bad for a while costs nothing.
             let bad_sector = Some((old, 0));
@@ -327,7 +316,7 @@ impl Trial<'_> {
         self.disk.set_conditions(dead);
         let Some(last) = last.filter(|last| marks.flushed < last.end) else { return Ok(()) };
         match self.store.flush() {
-            Err(error) if is_left_behind(&error) => {}
+            Err(error) if error.kind() == ErrorKind::Offline && error.range().is_some() => {}
             outcome => {
                 outcome?;
                 let mut losses = self.store.losses()?.into_iter();

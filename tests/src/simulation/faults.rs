@@ -192,6 +192,8 @@ fn spoil_sector(world: &mut World, mount: &Path) {
     let Some((path, at)) = random_sector(&mut world.rng, &world.mem, mount) else { return };
     world.note(format!("  {} at {at}", path.display()));
     world.victims.push((Fault::BadSector, path.clone()));
+    world.conditions.bad_sector_heals =
+        path.starts_with(world.root.join("consumequeue")) && world.rng.clone().fork().bool();
     world.conditions.bad_sector = Some((path, at));
 }
 

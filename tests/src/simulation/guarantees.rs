@@ -280,7 +280,7 @@ impl World {
         let recovery = store.recovery();
         let is_short = recovery.records == 0 || recovery.scanned_from.get() >= checkpoint;
         if !is_short && self.had_bad_sector(&self.root.join("consumequeue")) {
-            self.excuse("isolated-queue-slows-each-opening");
+            self.excuse("bad-queue-slows-an-opening");
             self.checkpoint = None;
             return Ok(());
         }

@@ -419,14 +419,6 @@ fn check_copy(world: &World, original: &View, copied: &View) -> Checked {
             (state, copy) => state == copy,
         };
         let is_right = is_same || message.is_abandoned;
-        let is_name_used = original.bounds[message.queue].max.get() > 0;
-        if !is_right
-            && matches!(pair.1, State::Stored(_))
-            && message.may_be_forgotten
-            && is_name_used
-        {
-            return Err(Stop::KnownFault("reused-name-keeps-deleted-messages"));
-        }
         // On a failing disk, the file for read-only stores may differ from the journal.
         if original.hidden.contains(&number)
             && !world.may_be_full()

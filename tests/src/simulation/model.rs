@@ -117,8 +117,6 @@ pub struct Sent {
     pub has_met_loss: bool,
     /// True once a call may have deleted it with its topic.
     pub may_be_deleted: bool,
-    /// True once the store may have forgotten that topic.
-    pub may_be_forgotten: bool,
     /// True if the cursor has had it as a job after its segment was deleted.
     pub is_moved: bool,
     /// True if the cursor may have passed it in a bad sector or on a missing disk. It may be in no
@@ -292,7 +290,6 @@ impl Model {
             twin_fault: None,
             has_met_loss: false,
             may_be_deleted: false,
-            may_be_forgotten: false,
             is_moved: false,
             ack: Ack::No,
             attempts: 0,
@@ -377,9 +374,6 @@ impl Model {
     /// Allows the queues of a topic to begin at offset 0 again.
     pub fn forget(&mut self, topic: &'static str) {
         self.offsets_of(topic).for_each(BTreeMap::clear);
-        for message in &mut self.messages {
-            message.may_be_forgotten |= self.queues[message.queue].0 == topic;
-        }
     }
 
     /// Records a view that the checks have accepted. `skew_ms` is the error of the clock. Returns

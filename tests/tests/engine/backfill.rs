@@ -201,6 +201,48 @@ fn a_delayed_message_is_delivered_once() {
     assert_eq!(store.bounds("later", 0).unwrap().unwrap().max.get(), 2);
 }
 
+#[test]
+fn new_delayed_messages_do_not_wait_for_an_old_one() {
+    let (machine, store) = old_store();
+    let delayed = |topic, seconds| Message::new(topic, 0, b"").delay(Duration::from_secs(seconds));
+    store.append(&delayed("old", 100)).unwrap();
+    store.run(Task::Deliver).unwrap();
+    append(&store, OLD..2 * OLD);
+    store.run(Task::Checkpoint).unwrap();
+    let store = replace_root(&machine, &store);
+    let delivered = |topic| {
+        store.run(Task::Deliver).unwrap();
+        store.run(Task::Index).unwrap();
+        store.bounds(topic, 0).unwrap().map_or(0, |bounds| bounds.max.get())
+    };
+    store.append(&delayed("new", 1)).unwrap();
+    machine.clock.advance(200_000);
+    assert_eq!((delivered("new"), delivered("old")), (1, 0));
+    while delivered("old") == 0 {
+        store.run(Task::Move).unwrap();
+    }
+    assert!(store.inspect().unwrap().backfill_bytes > 0, "it has waited for the whole log");
+    store.wait_indexed().unwrap();
+    assert_eq!((delivered("new"), delivered("old")), (1, 1));
+}
+
+#[test]
+fn a_quota_counts_the_older_messages_once_they_are_indexed() {
+    let (machine, store) = old_store();
+    store.set_topic_limits(TOPIC, None, 10_000).unwrap();
+    let store = replace_root(&machine, &store);
+    let before = store.inspect().unwrap().backfill_bytes;
+    let message = Message::new(TOPIC, 0, b"");
+    store.append(&message).unwrap();
+    assert_eq!(store.inspect().unwrap().backfill_bytes, before);
+    let refusal = (0..100).find_map(|_| store.append(&message).err());
+    assert_eq!(refusal.unwrap().topic(), Some(TOPIC));
+    store.set_topic_limits(TOPIC, None, 20_000).unwrap();
+    store.append(&message).unwrap();
+    store.wait_indexed().unwrap();
+    assert_eq!(store.append(&message).unwrap_err().topic(), Some(TOPIC));
+}
+
 /// An opening gives empty queues a filler if the log has lost ranges.
 #[test]
 fn an_idle_queue_keeps_its_last_message_beside_an_earlier_loss() {

@@ -200,3 +200,48 @@ fn the_report_of_a_cursor_does_not_visit_each_offline_job() {
     store.remove_directory("/d0").unwrap();
     assert!(store.cursors().unwrap()[0].counts.ready < first.ready / 2);
 }
+
+/// The queue has more files than can be mapped, so that each one takes calls of the disk.
+#[test]
+fn the_report_of_a_cursor_does_not_visit_each_pending_job_after_a_loss() {
+    let machine = Machine::default();
+    let store = machine.open(options().segment_size(2 << 20).max_maps(8).key_index(false));
+    while store.segments().unwrap().len() < 4 {
+        store.append_many(&vec![Message::new(TOPIC, 0, b""); 50]).unwrap();
+    }
+    store.flush().unwrap();
+    machine.shut_down(Path::new("/d1"));
+    machine.probe_after(&store, 60_000);
+    store.remove_directory("/d1").unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new().max_pending(1 << 20)).unwrap();
+    while store.cursors().unwrap()[0].counts.ready > 0 {
+        cursor.poll(ReadLimits::new().max_messages(1000), Duration::ZERO).unwrap();
+    }
+    let before = machine.disk.total();
+    let running = store.cursors().unwrap()[0].counts.running;
+    assert!(running > 20_000, "{running} jobs");
+    assert!(machine.disk.total() - before < running / 20);
+}
+
+/// Only the first 4,096 of them are sampled.
+#[test]
+fn a_report_omits_the_lost_ones_among_many_pending_jobs() {
+    let machine = Machine::default();
+    let store = machine.open(options().segment_size(1 << 20).queue_file_size(200_000));
+    while store.segments().unwrap().len() < 4 {
+        store.append_many(&vec![Message::new(TOPIC, 0, b""); 50]).unwrap();
+    }
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::new().max_pending(1 << 20)).unwrap();
+    while !cursor.poll(ReadLimits::new().max_messages(1000), Duration::ZERO).unwrap().is_empty() {}
+    let running = || store.cursors().unwrap()[0].counts.running;
+    let before = running();
+    store.flush().unwrap();
+    let dir = store.segments().unwrap()[2].path.parent().unwrap().to_owned();
+    machine.shut_down(&dir);
+    machine.clock.advance(1);
+    store.run(Task::Probe).unwrap();
+    store.remove_directory(&dir).unwrap();
+    let lost: u64 = store.losses().unwrap().iter().map(|loss| loss.messages).sum();
+    assert!(lost > 4096 && before - lost > 4096, "{lost} of {before}");
+    assert_eq!(running(), before - lost);
+}

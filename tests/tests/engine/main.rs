@@ -53,6 +53,7 @@ mod queue_corruption;
 mod queue_disks;
 mod queue_offline;
 mod queue_outages;
+mod queue_rebuilds;
 mod queue_simulation;
 mod races;
 mod recovery;

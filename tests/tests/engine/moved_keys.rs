@@ -270,6 +270,34 @@ fn removing_a_directory_without_segments_costs_no_rebuild() {
     check_keys(&store);
 }
 
+/// A rebuilt index would fill the root, and no directory below `force` would be left.
+#[test]
+fn a_directory_stays_as_it_is_if_its_files_fit_nowhere_else() {
+    let machine = Machine::default();
+    let store = relieved_by(&machine, Path::new("/new"));
+    for dir in DIRS.iter().chain(&[ROOT]).map(Path::new) {
+        machine.mem.write(&dir.join("foreign"), &vec![1; 4 << 20]);
+        // Room for one file.
+        let used = machine.mem.space(dir).unwrap().used;
+        machine.mem.set_capacity(dir, (used + 12_000) * 100 / 85);
+    }
+    for outcome in [store.drain("/new"), store.remove_directory("/new")] {
+        assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Full);
+    }
+    assert!(store.disks().unwrap().iter().all(|disk| disk.role == Role::ReadWrite));
+    assert_eq!(files(machine.mem.as_ref(), Path::new("/new/.spanlog/index")).len(), FULL_FILES);
+}
+
+#[test]
+fn a_drain_passes_over_a_directory_that_cannot_take_the_files() {
+    let machine = Machine::default();
+    let store = relieved_by(&machine, Path::new("/new"));
+    machine.mem.set_capacity(Path::new("/d1"), 1 << 40);
+    machine.mem.write(Path::new("/d1/.spanlog/index"), b"");
+    store.drain("/new").unwrap();
+    assert_eq!((in_root(&machine.mem), moved(&machine.mem).len()), (1, FULL_FILES));
+}
+
 #[test]
 fn expired_files_leave_a_directory_once_it_is_no_longer_read_only() {
     let machine = Machine::default();

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::embedding::{Next, Task};
-use spanlog::read::KeyQuery;
-use spanlog::{Message, Options, Position, Store};
+use spanlog::internal::disk::Disk;
+use spanlog::read::{KeyQuery, ReadStatus};
+use spanlog::{Message, Options, Position, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
@@ -16,6 +17,8 @@ use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, files, open_at, options, survivors,
 };
+
+use crate::active_disk::check_sound;
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -245,12 +248,72 @@ fn damage_that_another_process_has_met_is_reported_by_the_next_pass() {
     assert_eq!(listed(&store), listed(&reader));
 }
 
+/// Returns a store with two queue files of five pages, and the first of them with a bad sector.
+fn with_bad_queue_sector(at: u64, prepare: impl Fn(&Machine, &Store)) -> (Machine, Store, PathBuf) {
+    let (machine, store) = filled(options().segment_size(1 << 16).queue_file_size(20_000), 3300);
+    prepare(&machine, &store);
+    let path = first_file(&machine, "consumequeue");
+    let bad_sector = Some((path.clone(), at));
+    machine.disk.set_conditions(Conditions {
+        bad_sector,
+        bad_sector_heals: true,
+        ..Conditions::default()
+    });
+    (machine, store, path)
+}
+
 #[test]
 fn a_pass_repairs_a_queue_with_a_bad_sector() {
+    for at in [0, 4096, 12_000, 19_999] {
+        let (machine, store, path) = with_bad_queue_sector(at, |_, _| {});
+        let before = machine.mem.read(&path).unwrap();
+        assert!(!survivors(&store).errors.is_empty());
+        let report = store.scrub().unwrap();
+        assert_eq!((report.damaged_bytes, report.skipped_bytes), (0, 0));
+        assert_eq!((report.index_repairs, report.index_damage), (1, None), "{at}");
+        assert!(survivors(&store).errors.is_empty());
+        assert!(machine.mem.read(&path).unwrap() == before);
+    }
+}
+
+/// Retention has met the sector, and could not find the first message of the queue.
+#[test]
+fn a_repaired_queue_is_not_rebuilt_by_the_next_opening() {
+    let (machine, store, _) = with_bad_queue_sector(4096, |_, _| {});
+    let start = store.segments().unwrap()[3].base;
+    store.trim(start).unwrap();
+    assert_eq!(store.scrub().unwrap().index_damage, None);
+    let first = store.bounds(TOPIC, 0).unwrap().unwrap().min;
+    assert!((205..409).contains(&first.get()), "{first} is not in the page");
+    assert_eq!(store.read(TOPIC, 0, first, ReadLimits::new()).unwrap().status(), ReadStatus::Found);
+    store.close().unwrap();
+    check_sound(&machine.mem);
+    assert!(
+        machine.open(options().segment_size(1 << 16).queue_file_size(20_000)).recovery().was_clean
+    );
+}
+
+/// Its entry would become a filler, and readers would pass the message once it is healed.
+#[test]
+fn a_bad_sector_of_a_queue_waits_while_one_of_its_records_is_damaged() {
+    let flip = |machine: &Machine, store: &Store| {
+        machine.mem.flip(&store.segments().unwrap()[0].path, 90, 1).unwrap();
+    };
+    let (machine, store, _) = with_bad_queue_sector(0, flip);
+    assert!(store.scrub().unwrap().index_damage.is_some());
+    flip(&machine, &store);
+    machine.clock.advance(DAY_MS);
+    store.scrub().unwrap();
+    machine.clock.advance(DAY_MS);
+    assert_eq!(store.scrub().unwrap().index_damage, None);
+    assert!(survivors(&store).errors.is_empty());
+}
+
+#[test]
+fn a_pass_repairs_a_queue_whose_file_was_deleted() {
     let (machine, store) = filled(options(), 30);
-    let bad_sector = Some((first_file(&machine, "consumequeue"), 0));
-    machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
-    let report = store.scrub().unwrap();
-    assert_eq!((report.damaged_bytes, report.skipped_bytes), (0, 0));
-    known_fault("unreadable-queue-needs-a-repair", report.index_damage.is_none());
+    let path = first_file(&machine, "consumequeue");
+    machine.mem.lose(&path);
+    store.scrub().unwrap();
+    known_fault("deleted-queue-file-needs-a-reopening", machine.mem.read(&path).unwrap().is_some());
 }

@@ -992,19 +992,29 @@ fn a_backup_takes_a_name_again_once_its_old_records_are_gone() {
 /// The queue seems to continue after messages that the source has deleted before the update.
 #[test]
 fn a_backup_hides_a_deleted_topic_whose_name_is_in_use_again() {
-    let store = open(&new_disk(), bare_options()).unwrap();
-    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
-    put(&store, "reply");
-    copy(&store, &backup).unwrap();
-    store.delete_topic("reply", false).unwrap();
-    forget_deleted(&store);
-    assert_eq!([put(&store, "reply"), put(&store, "reply")], [0, 1]);
-    pass_log(&store);
-    assert_eq!(put(&store, "reply"), 2);
-    copy(&store, &backup).unwrap();
-    assert_eq!(count_from(&backup, "reply", 2), 1);
-    let first = backup.bounds("reply", 0).unwrap().unwrap().min;
-    known_fault("reused-name-keeps-deleted-messages", first.get() > 0);
+    for old in [1, 2] {
+        let disk = new_disk();
+        let store = open(&disk, bare_options()).unwrap();
+        let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+        put(&store, "kept");
+        for _ in 0..old {
+            put(&store, "reply");
+        }
+        copy(&store, &backup).unwrap();
+        store.delete_topic("reply", false).unwrap();
+        forget_deleted(&store);
+        assert_eq!([put(&store, "reply"), put(&store, "reply")], [0, 1]);
+        pass_log(&store);
+        let store = open(&Arc::new(disk.kill()), bare_options()).unwrap();
+        for count in 1..=2 {
+            put(&store, "reply");
+            put(&store, "kept");
+            copy(&store, &backup).unwrap();
+            assert_eq!(count_from(&backup, "reply", 2), count);
+            assert_eq!(backup.bounds("reply", 0).unwrap().unwrap().min.get(), old);
+            assert_eq!(count_from(&backup, "kept", 0), count + 1);
+        }
+    }
 }
 
 #[test]

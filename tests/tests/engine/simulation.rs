@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 22] = [
+const MENDED_SEEDS: [u64; 24] = [
     320,
     547,
     549,
@@ -41,6 +41,8 @@ const MENDED_SEEDS: [u64; 22] = [
     9_000_359,
     9_001_777,
     209_260_933_462,
+    9_100_606,
+    9_100_835,
 ];
 
 /// Maximum number of seeds until the checks must detect a silent fault.

@@ -312,42 +312,82 @@ fn put_keyed(store: &Store) -> Result<(), Error> {
     Ok(())
 }
 
-/// Appends five batches, so that the consume queues alone fill the root. They cannot leave it.
-fn put_unkeyed(store: &Store) -> Result<(), Error> {
-    (0..5).try_for_each(|_| put_keyed(store))
+/// The indexes that cannot leave a small root.
+#[derive(Clone, Copy, Debug)]
+enum Pinned {
+    Queues,
+    /// No directory can take the files of the key index.
+    QueuesAndKeys,
+}
+
+impl Pinned {
+    const ALL: [Self; 2] = [Self::Queues, Self::QueuesAndKeys];
+
+    fn open(self, options: Options) -> (Arc<MemDisk>, Store) {
+        let (disk, store) = with_small_root(options.key_index(matches!(self, Self::QueuesAndKeys)));
+        disk.write(Path::new("/log/.spanlog/index"), b"");
+        (disk, store)
+    }
+
+    /// Appends messages whose indexes take about 10 KB.
+    fn put(self, store: &Store) -> Result<(), Error> {
+        match self {
+            Self::Queues => (0..5).try_for_each(|_| put_keyed(store)),
+            Self::QueuesAndKeys => put_keyed(store),
+        }
+    }
 }
 
 #[test]
 fn indexes_that_fill_the_root_have_the_oldest_segments_deleted() {
-    for options in [options(), options().capacity(1 << 30)] {
-        let (disk, store) = with_small_root(options.key_index(false));
-        for _ in 0..400 {
-            put_unkeyed(&store).unwrap();
+    for pinned in Pinned::ALL {
+        for options in [options(), options().capacity(1 << 30)] {
+            let (disk, store) = pinned.open(options);
+            for _ in 0..400 {
+                pinned.put(&store).unwrap();
+            }
+            assert!(!store.deleted_segments().unwrap().is_empty());
+            let inspection = store.inspect().unwrap();
+            assert!(inspection.index_bytes > ROOT_BYTES / 2, "too much was deleted");
+            assert_eq!(
+                inspection.root_disk.used_bytes,
+                Some(disk.space(ROOT.as_ref()).unwrap().used)
+            );
         }
-        assert!(!store.deleted_segments().unwrap().is_empty());
-        let inspection = store.inspect().unwrap();
-        assert!(inspection.index_bytes > ROOT_BYTES / 2, "too much was deleted");
-        assert_eq!(inspection.root_disk.used_bytes, Some(disk.space(ROOT.as_ref()).unwrap().used));
     }
+}
+
+/// Has another program fill the root. Returns true if `put` succeeds after that.
+fn fill_root(disk: &MemDisk, store: &Store, put: impl FnOnce() -> Result<(), Error>) -> bool {
+    store.run(Task::Checkpoint).unwrap();
+    let root = Path::new(ROOT);
+    let _other = disk.create_reserved(root, disk.space(root).unwrap().available).unwrap();
+    store.run(Task::Probe).unwrap();
+    put().is_ok()
 }
 
 #[test]
 fn another_program_that_fills_the_root_has_segments_deleted_only_if_that_helps() {
-    for (batches, has_keys, helps) in [(10, false, false), (80, false, true), (80, true, true)] {
-        let (disk, store) = with_small_root(options().key_index(has_keys));
-        let put = if has_keys { put_keyed } else { put_unkeyed };
-        for _ in 0..batches {
-            put(&store).unwrap();
+    for pinned in Pinned::ALL {
+        for (batches, helps) in [(10, false), (80, true)] {
+            let (disk, store) = pinned.open(options());
+            for _ in 0..batches {
+                pinned.put(&store).unwrap();
+            }
+            assert_eq!(fill_root(&disk, &store, || pinned.put(&store)), helps, "{pinned:?}");
+            assert_eq!(store.deleted_segments().unwrap().is_empty(), !helps, "{pinned:?}");
         }
-        store.run(Task::Checkpoint).unwrap();
-        let root = Path::new(ROOT);
-        let _other = disk.create_reserved(root, disk.space(root).unwrap().available).unwrap();
-        store.run(Task::Probe).unwrap();
-        assert_eq!(put(&store).is_ok(), helps, "{batches}");
-        // The files of the key index move instead.
-        let deletes = helps && !has_keys;
-        assert_eq!(store.deleted_segments().unwrap().is_empty(), !deletes, "{batches}");
     }
+}
+
+#[test]
+fn no_segment_is_deleted_for_a_full_root_if_the_key_index_can_move() {
+    let (disk, store) = with_small_root(options());
+    for _ in 0..80 {
+        put_keyed(&store).unwrap();
+    }
+    assert!(fill_root(&disk, &store, || put_keyed(&store)));
+    assert!(store.deleted_segments().unwrap().is_empty());
 }
 
 /// Regression test: the whole history was deleted for a file that the last segment still needed.
@@ -372,19 +412,21 @@ fn no_segment_is_deleted_for_an_index_file_that_would_stay() {
 
 #[test]
 fn deleting_for_the_root_stops_until_its_space_comes_back() {
-    let (disk, store) = with_small_root(options().key_index(false));
-    while store.inspect().unwrap().root_disk.used_ratio < Some(0.8) {
-        put_unkeyed(&store).unwrap();
-        store.run(Task::Checkpoint).unwrap();
+    for pinned in Pinned::ALL {
+        let (disk, store) = pinned.open(options());
+        while store.inspect().unwrap().root_disk.used_ratio < Some(0.8) {
+            pinned.put(&store).unwrap();
+            store.run(Task::Checkpoint).unwrap();
+        }
+        let before = store.segments().unwrap().len();
+        let root = Path::new(ROOT);
+        let snapshot = ["index", "consumequeue"].map(|dir| open_all(&disk, &root.join(dir)));
+        fill(|| pinned.put(&store));
+        let deleted = store.deleted_segments().unwrap().len();
+        assert!(0 < deleted && deleted < before / 3, "{deleted} of {before}");
+        drop(snapshot);
+        put_keyed(&store).unwrap();
     }
-    let before = store.segments().unwrap().len();
-    let root = Path::new(ROOT);
-    let snapshot = open_all(&disk, &root.join("consumequeue"));
-    fill(|| put_unkeyed(&store));
-    let deleted = store.deleted_segments().unwrap().len();
-    assert!(0 < deleted && deleted < before / 3, "{deleted} of {before}");
-    drop(snapshot);
-    put_keyed(&store).unwrap();
 }
 
 /// Parks `count` messages in the first segment, and appends until the fourth has no room for one.

@@ -16,6 +16,7 @@ mod device_writes;
 mod file_size_limit;
 mod file_systems;
 mod fork;
+mod heap;
 mod hosting;
 mod idle;
 #[cfg(target_os = "linux")]

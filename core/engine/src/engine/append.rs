@@ -87,6 +87,9 @@ struct Draft {
     body_crcs: Vec<u32>,
     /// Hashes of the records' keys, for the key index.
     hashes: Vec<u32>,
+    /// The last valid topic, and the result of [`hash_topic`] for it.
+    topic: String,
+    topic_hash: i32,
 }
 
 /// Maximum memory that a draft keeps between appends.
@@ -464,8 +467,12 @@ impl Draft {
         self.body_crcs.clear();
         self.hashes.clear();
         let topic = messages[0].topic;
-        check_topic(topic)?;
-        let topic_hash = if engine.keys.is_writable() { Some(hash_topic(topic)) } else { None };
+        if topic != self.topic || topic.is_empty() {
+            check_topic(topic)?;
+            topic.clone_into(&mut self.topic);
+            self.topic_hash = hash_topic(topic);
+        }
+        let topic_hash = engine.keys.is_writable().then_some(self.topic_hash);
         let encoding = Encoding { max_body, ..engine.encoding };
         for message in messages {
             self.add(message, &encoding, &engine.ids.next(now_ms), topic_hash)?;

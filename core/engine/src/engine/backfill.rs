@@ -86,14 +86,19 @@ pub fn finish_backfill(engine: &Engine) -> Result<()> {
 /// Takes the steps that an opening can afford. They complete the queues of most stores, which
 /// read-only stores then need not wait for.
 pub(crate) fn begin_backfill(engine: &Engine) {
+    let before = backfill_end(&engine.queues);
     let steps = engine.disk.limits().replay_bytes / engine.options.segment_size;
-    for _ in 0..steps {
-        if !is_backfilling(engine) {
-            return;
-        }
+    for _ in (0..steps).take_while(|_| is_backfilling(engine)) {
         if let Err(error) = advance_backfill(engine) {
-            return log::debug!("cannot index the older messages yet: {error}");
+            log::debug!("cannot index the older messages yet: {error}");
+            break;
         }
+    }
+    if backfill_end(&engine.queues) != before
+        && !engine.options.read_only
+        && let Err(error) = Checkpointer::new(engine).write(false)
+    {
+        log::debug!("cannot save the entries of the older messages yet: {error}");
     }
 }
 

@@ -103,7 +103,7 @@ fn mark_clean(engine: &Engine, was_clean: bool) -> Result<()> {
         // Recovery has to erase it. After later records, it would look like corruption.
         return Ok(());
     }
-    if engine.queues.has_failures() || engine.queues.has_lost_file() {
+    if engine.queues.has_failures() || engine.queues.has_bad_files() {
         // Some index entries could not be written. RocketMQ only rebuilds them after a crash.
         return Ok(());
     }

@@ -1,13 +1,18 @@
 //! Compares records with their index entries, and decides which of the two is wrong (decision 121).
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::disk::is_device_error;
 use crate::engine::Engine;
+use crate::engine::backfill::is_backfilling;
+use crate::engine::losses::offline_gaps;
 use crate::error::{ErrorKind, Result};
-use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill_end};
+use crate::index::consume_queue::{
+    ConsumeQueue, IndexEntry, backfill, backfill_end, encode_with_fillers, restore, shortfall,
+};
 use crate::index::key_index::KeyKind;
 use crate::log::{EntryName, EntryState, Witness};
 use crate::record::MessageView;
@@ -87,17 +92,21 @@ pub(crate) fn repair_entry(engine: &Engine, name: &EntryName, entry: IndexEntry)
         return Ok(());
     }
     log::warn!("repaired the index entry {} of queue {}/{}", name.offset, name.topic, name.queue);
-    engine.log.damage.with_scrub(|scrub| scrub.index_repairs += 1);
     // A position that was too low may have made retention pass these messages.
     if name.offset < queue.entry_bounds().min.get()
         && let Some((first, _)) = queue.bracket(start, queue.first_in_files()?)?.1
     {
         queue.lower_min(first);
     }
+    count_repair(engine);
+    Ok(())
+}
+
+fn count_repair(engine: &Engine) {
+    engine.log.damage.with_scrub(|scrub| scrub.index_repairs += 1);
     // Cursors may have skipped the message.
     engine.losses.count_change();
     engine.notifiers.probe.notify_always();
-    Ok(())
 }
 
 /// Returns true if `entry` points to a record with this `name`.
@@ -157,23 +166,114 @@ pub(crate) fn review_entries(engine: &Engine) {
     }
 }
 
-/// Returns the part of the log between the valid entries around a damaged one.
-///
-/// # Errors
-/// If the entry cannot be read. It cannot be written either then.
-pub(crate) fn range_around(engine: &Engine, name: &EntryName) -> Result<Range<Position>> {
-    let log = engine.log.start()..engine.indexed();
-    let Some(queue) = engine.queues.find(&name.topic, name.queue) else { return Ok(log) };
-    slot(&queue, name.offset)?;
-    let valid_at = |offset: u64| {
-        let Ok(Slot::Entry(entry)) = slot(&queue, offset) else { return None };
-        let neighbor = EntryName { offset, ..name.clone() };
-        has_record(engine, &neighbor, entry).ok()?.then_some(entry.position)
-    };
-    let mut distances = (0..u32::BITS).map(|exponent| 1_u64 << exponent);
-    let start = distances.clone().find_map(|distance| valid_at(name.offset.checked_sub(distance)?));
-    let end = distances.find_map(|distance| valid_at(name.offset + distance));
-    Ok(start.unwrap_or(log.start)..end.unwrap_or(log.end))
+/// Suspects the unreadable entries that have kept retention from finding the start of their queues.
+/// A pass would not meet them, because their records are deleted.
+pub(crate) fn suspect_expired_entries(engine: &Engine) {
+    let start = engine.log.start();
+    for (topic, id) in shortfall::unreadable(&engine.queues) {
+        let Some(queue) = engine.queues.find(&topic, id) else { continue };
+        let mut offset = queue.entry_bounds().min.get();
+        loop {
+            match slot(&queue, offset) {
+                Ok(Slot::Absent) => break,
+                Ok(Slot::Entry(entry)) if !entry.is_filler() && start <= entry.position => break,
+                Ok(_) => offset += 1,
+                Err(_) => {
+                    break engine.log.damage.suspect_entry(EntryName { topic, queue: id, offset });
+                }
+            }
+        }
+    }
+}
+
+/// A damaged entry, with all others in its unreadable pages, and what the log has shown of them.
+#[derive(Debug)]
+pub(crate) struct DamagedEntries {
+    queue: Arc<ConsumeQueue>,
+    offsets: Range<u64>,
+    /// The end of the queue when they were found.
+    indexed: u64,
+    /// The part of the log between the valid entries around them.
+    pub(crate) positions: Range<Position>,
+    found: BTreeMap<u64, IndexEntry>,
+}
+
+impl DamagedEntries {
+    pub(crate) fn around(engine: &Engine, name: &EntryName) -> Result<Option<Self>> {
+        let Some(queue) = engine.queues.find(&name.topic, name.queue) else { return Ok(None) };
+        let offsets = restore::damaged_around(&queue, name.offset)?;
+        let indexing = engine.indexer.lock();
+        let log = engine.log.start()..engine.indexed();
+        let indexed = queue.entry_bounds().max.get();
+        drop(indexing);
+        let valid_at = |offset: u64| {
+            let Ok(Slot::Entry(entry)) = slot(&queue, offset) else { return None };
+            let neighbor = EntryName { offset, ..name.clone() };
+            has_record(engine, &neighbor, entry).ok()?.then_some(entry.position)
+        };
+        let mut distances = (0..u32::BITS).map(|exponent| 1_u64 << exponent);
+        let start =
+            distances.clone().find_map(|distance| valid_at(offsets.start.checked_sub(distance)?));
+        let end = distances.find_map(|distance| valid_at(offsets.end - 1 + distance));
+        let positions = start.unwrap_or(log.start)..end.unwrap_or(log.end);
+        let queue = Arc::clone(&queue);
+        Ok(Some(Self { queue, offsets, indexed, positions, found: BTreeMap::new() }))
+    }
+
+    /// Takes the entry of a valid record, if it is one of these.
+    pub(crate) fn add(&mut self, engine: &Engine, view: &MessageView<'_>) {
+        let offset = view.queue_offset().get();
+        if self.offsets.contains(&offset)
+            && view.has_index_entry()
+            && (view.topic(), view.queue()) == (self.queue.topic(), self.queue.id())
+        {
+            let entry = IndexEntry::of(view, &engine.options.delay_levels);
+            self.found.entry(offset).or_insert(entry);
+        }
+    }
+
+    /// Writes the entries as a rebuild would, unless a record may have been missed. A disk replaces
+    /// a bad sector when it is written. Requires: all `positions` were read.
+    pub(crate) fn rewrite(&self, engine: &Engine) -> Result<()> {
+        let queue = &self.queue;
+        let offsets =
+            self.offsets.start..self.offsets.end.min(self.indexed).max(self.offsets.start);
+        let mut kept = offsets.start.max(queue.entry_bounds().min.get())..offsets.end;
+        if kept.any(|offset| !self.found.contains_key(&offset)) && self.may_lack_records(engine)
+            || is_backfilling(engine)
+            || engine.queues.is_batch_topic(queue.topic())
+        {
+            return Ok(());
+        }
+        let next = match queue.next_entry(offsets.end, self.indexed)? {
+            Some((_, next)) => next,
+            None => IndexEntry { position: self.positions.end, ..IndexEntry::FILLER },
+        };
+        let entries = encode_with_fillers(&self.found, offsets, next, engine.options.segment_size)?;
+        let indexing = engine.indexer.lock();
+        engine.check_writable()?;
+        if !restore::overwrite(queue, &self.offsets, entries)? {
+            return Ok(());
+        }
+        drop(indexing);
+        let Range { start, end } = self.offsets;
+        log::warn!(
+            "rewrote the index entries {start}..{end} of queue {}/{}",
+            queue.topic(),
+            queue.id()
+        );
+        count_repair(engine);
+        engine.queues.raise_min(engine.log.start())
+    }
+
+    fn may_lack_records(&self, engine: &Engine) -> bool {
+        let Range { start, end } = self.positions;
+        let damage = engine.log.damage.ranges();
+        damage.iter().any(|range| range.positions.start < end && start < range.positions.end)
+            || !offline_gaps(engine).is_empty()
+            || !backfill::skipped(&engine.queues).is_empty()
+            || !engine.directories.registry().bridged.is_empty()
+    }
 }
 
 impl Witness for Engine {

@@ -285,6 +285,23 @@ pub fn has_had_losses(engine: &Engine) -> bool {
     engine.losses.changes.load(Ordering::Acquire) > 0
 }
 
+/// Returns the offsets of a queue whose messages are listed as lost, in order.
+pub fn lost_offsets(engine: &Engine, topic: &str, id: u32) -> Result<Vec<Range<u64>>> {
+    let mut list = LossList::lock(engine);
+    let ranges = match &list.known.ranges {
+        Some(ranges) => Arc::clone(ranges),
+        None => list.ranges(&lost_gaps(engine))?,
+    };
+    drop(list);
+    let mut found = Vec::new();
+    for (name, offsets) in ranges.iter().flat_map(|range| &range.runs) {
+        if name.1 == id && name.0 == topic {
+            found.push(offsets.clone());
+        }
+    }
+    Ok(joined(found))
+}
+
 /// Tells readers that a part of the log is back.
 pub(crate) fn announce_return(engine: &Engine) {
     if offline_gaps(engine).is_empty() {

@@ -67,6 +67,10 @@ pub enum Kind {
     MovedKeys = 16,
     /// The positions of the first messages of the queues in an offset table.
     QueueStarts = 17,
+    /// The segments in which the queues in an offset table began.
+    QueueOrigins = 18,
+    /// What the files of the queues in an offset table lack.
+    Shortfall = 19,
 }
 
 /// Returns the envelope of a value.

@@ -54,6 +54,12 @@ pub(crate) enum EntryState {
     },
 }
 
+impl EntryState {
+    pub(crate) fn is_due(self, now_ms: i64) -> bool {
+        matches!(self, Self::Damaged { due_ms } if due_ms <= now_ms)
+    }
+}
+
 /// That state. It is under the lock of the list.
 #[derive(Debug, Default)]
 pub(crate) struct Scrubbed {

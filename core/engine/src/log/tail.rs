@@ -44,8 +44,8 @@ pub(super) struct Tail {
     /// Appended bytes that wait to be written to their segments, oldest first. Each buffer has the
     /// position of its first byte, and does not extend past a segment.
     pub(super) staged: Vec<(Position, Vec<u8>)>,
-    /// Copies of the latest writes of the pool, oldest first. A disk that dies may not even return
-    /// the records that wait for their flush.
+    /// Copies of the latest writes that went through the pool or have failed, oldest first. A disk
+    /// that dies may not even return the records that wait for their flush.
     pub(super) unflushed: VecDeque<(Position, Arc<Vec<u8>>)>,
     /// Empty buffers, kept so that appending does not allocate.
     pub(super) spare: Vec<Vec<u8>>,
@@ -163,7 +163,18 @@ impl Tail {
             _ if drives.can_work_without(segment.directory()) => {
                 self.write_by_pool(bytes, Faults::default(), drives)?;
             }
-            Writer::Map(map) => map.put_sparingly(segment.file(), self.end - base, bytes)?,
+            Writer::Map(map) => {
+                let at = self.end - base;
+                let file = segment.file();
+                if let Err(error) =
+                    file.and_then(|file| file.write_head_last(at, bytes, HEAD_BYTES))
+                {
+                    let copy = copy_of(bytes)?;
+                    map.put_sparingly(Err(error), at, bytes)?;
+                    // The flush will fail too, and the cache may then drop the page.
+                    self.keep_unflushed(copy);
+                }
+            }
             Writer::File(file, _) => file.write_head_last(self.end - base, bytes, HEAD_BYTES)?,
         }
         Ok(())
@@ -193,10 +204,7 @@ impl Tail {
         let (segment, writer) = self.open.as_mut().expect("the tail is open");
         let at = self.end - segment.base();
         let file = segment.file();
-        let mut copy = Vec::new();
-        reserve_memory(&mut copy, bytes.len())?;
-        copy.extend_from_slice(bytes);
-        let copy = Arc::new(copy);
+        let copy = copy_of(bytes)?;
         let written = Arc::clone(&copy);
         let write = move || {
             faults.take_after(file.and_then(|file| file.write_head_last(at, &written, HEAD_BYTES)))
@@ -209,10 +217,15 @@ impl Tail {
             }
             (outcome, _) => outcome?,
         }
-        self.unflushed.push_back((self.end, copy));
-        let end = self.end + bytes.len() as u64;
-        self.forget_unflushed(Position::new(end.get().saturating_sub(UNFLUSHED_BYTES)));
+        self.keep_unflushed(copy);
         Ok(())
+    }
+
+    /// Keeps the copy of the bytes that were just written.
+    fn keep_unflushed(&mut self, copy: Arc<Vec<u8>>) {
+        let end = self.end + copy.len() as u64;
+        self.unflushed.push_back((self.end, copy));
+        self.forget_unflushed(Position::new(end.get().saturating_sub(UNFLUSHED_BYTES)));
     }
 
     /// Drops the copies of the writes before `end`.
@@ -290,6 +303,13 @@ impl Tail {
         self.end = next;
         Ok(())
     }
+}
+
+fn copy_of(bytes: &[u8]) -> Result<Arc<Vec<u8>>> {
+    let mut copy = Vec::new();
+    reserve_memory(&mut copy, bytes.len())?;
+    copy.extend_from_slice(bytes);
+    Ok(Arc::new(copy))
 }
 
 /// Zeroes the written part of a range. That part has its blocks, so this succeeds on a full disk,

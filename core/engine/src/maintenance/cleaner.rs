@@ -44,8 +44,8 @@ use crate::options::{Options, millis};
 pub use forecast::Release;
 pub use gain::{Movable, Occupancy, Oldest, VacateRequest};
 pub use key_files::{
-    check_room_for_key_files, drain_key_file, has_key_files, look_for_stray_key_files,
-    remove_moved_keys,
+    check_room_for_key_files, check_room_to_drain_key_files, drain_key_file, has_key_files,
+    look_for_stray_key_files, remove_moved_keys,
 };
 pub(crate) use key_files::{forget_key_files, remove_key_files};
 pub use moves::date_record;

@@ -5,7 +5,7 @@ use crate::base::offsets::Position;
 use crate::directory::retention::JUMP_MS;
 use crate::engine::Engine;
 use crate::error::{ErrorKind, Result};
-use crate::index::consume_queue::ConsumeQueue;
+use crate::index::consume_queue::{ConsumeQueue, backfilled_from};
 use crate::log::{Scan, is_damage_at};
 use crate::read::queue::end_of_offline;
 use crate::read::seek_time::{Boundary, Passed, Trust, offset_passing, read_store_ms};
@@ -44,13 +44,13 @@ impl Cutoff {
         }
     }
 
-    /// Returns the offset after the last old message that is not offline.
+    /// Returns the offset after the last old message that is indexed, and not offline.
     fn bisect_online(&self, engine: &Engine, queue: &ConsumeQueue) -> Result<u64> {
         let bounds = queue.bounds();
         let mut offsets = bounds.min.get()..bounds.max.get();
         while !offsets.is_empty() {
             let middle = offsets.start.midpoint(offsets.end);
-            let mut online = middle;
+            let mut online = middle.max(backfilled_from(queue));
             while let Some(end) = end_of_offline(engine, queue, online) {
                 online = end;
             }

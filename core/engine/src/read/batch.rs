@@ -402,7 +402,7 @@ impl<'a> Stored<'a> {
             self.batch.reader.prefetch_span(next.span, AHEAD_BYTES);
         }
         let view = self.decode()?;
-        view.verify().map_err(|damage| self.corrupt(&damage))?;
+        view.verify_unchanged().map_err(|damage| self.corrupt(&damage))?;
         if let Some(queue) = &self.batch.queue
             && queue.topic() != view.topic()
             && !is_light_topic(queue.topic())

@@ -121,7 +121,7 @@ pub(super) fn read_with(
             if let Some(peers) = engine.log.damage.peers.get()
                 && !is_out_of_resources(&error)
                 && error.path().is_some_and(|path| path.starts_with(engine.root.join(QUEUES)))
-                && (error.kind() != ErrorKind::Corrupt || engine.queues.has_lost_file())
+                && (error.kind() != ErrorKind::Corrupt || engine.queues.has_bad_files())
             {
                 peers.add_failed(FailedFile::Queue(topic.to_owned(), queue.id(), batch.next));
             }

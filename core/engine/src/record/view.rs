@@ -21,7 +21,7 @@ use super::properties::{
 };
 use super::topic::{DELAY_TOPIC, is_directory_name, is_system_topic};
 use crate::base::bytes::{array, read_i16, read_i32, read_i64};
-use crate::base::crc::{CHECKSUM_MASK, checksum_around, crc};
+use crate::base::crc::{CHECKSUM_MASK, checksum, checksum_around, crc};
 use crate::base::hash::java_hash;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::error::Result;
@@ -438,6 +438,19 @@ impl<'a> MessageView<'a> {
         let (covered, stored) = split_record_checksum(self.record).ok_or(Damage::RecordChecksum)?;
         let found = digits(checksum_around(covered, self.body_range(), body_crc));
         if found == *stored { Ok(()) } else { Err(Damage::RecordChecksum) }
+    }
+
+    /// Like [`MessageView::verify`], but accepts any record that is as it was written. A record
+    /// checksum also covers the body, so this takes half the time.
+    #[inline]
+    pub(crate) fn verify_unchanged(&self) -> Result<(), Damage> {
+        if self.has_record_checksum()
+            && let Some((covered, stored)) = split_record_checksum(self.record)
+            && digits(checksum(covered)) == *stored
+        {
+            return Ok(());
+        }
+        self.verify()
     }
 }
 

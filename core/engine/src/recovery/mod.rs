@@ -21,9 +21,10 @@ mod renewal;
 mod rewind;
 mod scan;
 mod survey;
+mod unwritten;
 
 pub use open::{Opened, open, open_with_gaps, unique_ids};
 pub use renewal::{can_renew, renew};
 pub use rewind::Rewind;
-pub use scan::{Recovery, pass_bad_sector, scan_from};
-pub use survey::{Gaps, Survey, condemn_log, find_root};
+pub use scan::{Recovery, pass_bad_sector};
+pub use survey::{Gaps, Survey, condemn_log, find_root, scan_from};

@@ -15,6 +15,7 @@ use super::new_root::restore_checkpoint;
 use super::offsets::former_starts;
 use super::renewal::renew_unfinished;
 use super::survey::{Gaps, fetches_gaps, is_new_root, may_continue_partly, why_all_are_needed};
+use super::unwritten::first_unwritten;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
@@ -41,7 +42,7 @@ use crate::files::{
     rebuilding_bad_files,
 };
 use crate::index::checkpoint::{Checkpoints, Floors, OffsetTable};
-use crate::index::consume_queue::backfill;
+use crate::index::consume_queue::{backfill, restore_origins};
 use crate::index::indexer::Indexer;
 use crate::index::key_index::KeyIndex;
 use crate::index::missing::Losses;
@@ -56,8 +57,8 @@ use crate::recovery::bridge::Bridge;
 use crate::recovery::new_root::restore_root;
 use crate::recovery::prefixes::{complete_prefixes, flush_completed, replace_last_segment};
 use crate::recovery::rewind::Rewind;
-use crate::recovery::scan::{Recovery, scan_from};
-use crate::recovery::survey::{Survey, find_root, read_watermarks};
+use crate::recovery::scan::Recovery;
+use crate::recovery::survey::{Survey, find_root, read_watermarks, scan_from};
 
 /// A store that was opened and recovered. No background step runs yet.
 pub struct Opened<T> {
@@ -407,6 +408,11 @@ impl Survey {
         if is_restored && let Some(OffsetTable { backfill: Some(left), .. }) = &self.offset_table {
             backfill::resume(&self.queues, left);
         }
+        if is_restored
+            && let Some(table @ OffsetTable { shortfall: Some(_), .. }) = &self.offset_table
+        {
+            report.scanned_from = report.scanned_from.min(first_unwritten(&self, table));
+        }
         self.queues.claim_all()?;
         report.rebuilt_queues = !is_restored && report.records > 0;
         // It keeps a segment mapped. If that is deleted below, its space must become free.
@@ -477,6 +483,9 @@ impl Survey {
         let log = self.log(clock, recovered);
         log.lineage.load(report.end)?;
         self.reserve_offsets(&report, is_restored, checks_files, floors.as_mut())?;
+        if let Some(table) = &self.offset_table {
+            restore_origins(&self.queues, &table.queues, &table.origins, report.end);
+        }
         self.hide_unacknowledged(&log, acknowledged)?;
         let limit = self.acknowledged.map_or(Position::MAX_STORED, |limit| limit.max(start));
         let indexer = Indexer::new(log.acknowledged_end().min(limit), last, &self.disk.limits());
@@ -566,7 +575,7 @@ impl Survey {
     ) -> Result<()> {
         // Rebuilt index entries are not durable until the next checkpoint.
         if let Some(table) = &self.offset_table
-            && table.last.is_some()
+            && (table.last.is_some() || table.shortfall.is_some())
             && !self.options.read_only
             && (built_with_gaps || !is_restored)
         {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::bad_queues::restore_without_bad_queues;
 use super::new_root::may_be_unflushed;
 use super::survey::{fetches_gaps, is_new_root};
+use super::unwritten::restore_unwritten;
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
 use crate::disk::is_device_error;
@@ -61,39 +62,20 @@ pub struct Recovery {
     pub ignored: Vec<PathBuf>,
 }
 
-/// Returns a scan of the log that begins at `from`, and uses all disks at once.
-#[must_use]
-pub fn scan_from(survey: &Survey, from: Position) -> Scan {
-    Scan::new(survey.snapshot.clone(), from).reading_ahead(&survey.directories, survey.flushed())
-}
-
 impl Survey {
     /// Restores the queues from the offset table. Returns the position from which to read the log,
     /// or `None` if the table does not match the files.
     pub(crate) fn restore_queues(&mut self) -> Result<Option<Position>> {
-        let Some(offset_table) = &self.offset_table else { return Ok(None) };
-        match self.fits(offset_table) {
-            Ok(true) => {}
-            Err(error) if !may_skip(self, &error) => return Err(error),
-            Ok(false) | Err(_) => return Ok(None),
+        let Some(table) = &mut self.offset_table else { return Ok(None) };
+        let saved_last = table.last;
+        if let Some(shortfall) = &table.shortfall {
+            table.last = shortfall.last;
         }
-        let position = offset_table.position;
-        let times = offset_table.times.saved();
-        let defers = self.can_defer_queues(offset_table);
-        let unopened =
-            if defers { Unopened::Most(&offset_table.min_until) } else { Unopened::None };
-        match self.queues.resume(&offset_table.queues, self.first_base(), unopened) {
-            Err(error) if needs_rebuild(&error) && self.is_overtaken() => {
-                let text = "the writing process has deleted files while the store was being opened";
-                return Err(Error::new(ErrorKind::Gone, text).at(&self.root));
-            }
-            Err(error) if needs_rebuild(&error) => {
-                if !restore_without_bad_queues(self)? {
-                    log::warn!("rebuilding the consume queues: {error}");
-                    return Ok(None);
-                }
-            }
-            other => other?,
+        let position = table.position;
+        let times = table.times.saved();
+        if !restore_from_table(self)? {
+            self.offset_table.as_mut().expect("the table is kept").last = saved_last;
+            return Ok(None);
         }
         if !self.queues.is_deferred() {
             self.queues.resume_unlisted()?;
@@ -310,6 +292,37 @@ impl Survey {
         })?;
         Ok(oldest.is_none_or(|time| time >= self.rocketmq.log_time_ms))
     }
+}
+
+/// Restores the queues in the offset table. Returns false if that does not match the files.
+fn restore_from_table(survey: &mut Survey) -> Result<bool> {
+    let table = survey.offset_table.as_ref().expect("the caller has a table");
+    match survey.fits(table) {
+        Ok(true) => {}
+        Err(error) if !may_skip(survey, &error) => return Err(error),
+        Ok(false) | Err(_) => return Ok(false),
+    }
+    if let Some(shortfall) = &table.shortfall {
+        if shortfall.unreadable.is_empty() {
+            return restore_unwritten(survey, table, shortfall);
+        }
+        return Ok(shortfall.unwritten.is_empty() && restore_without_bad_queues(survey)?);
+    }
+    let defers = survey.can_defer_queues(table);
+    let unopened = if defers { Unopened::Most(&table.min_until) } else { Unopened::None };
+    let error = match survey.queues.resume(&table.queues, survey.first_base(), unopened) {
+        Err(error) if needs_rebuild(&error) => error,
+        outcome => return outcome.map(|()| true),
+    };
+    if survey.is_overtaken() {
+        let text = "the writing process has deleted files while the store was being opened";
+        return Err(Error::new(ErrorKind::Gone, text).at(&survey.root));
+    }
+    let is_restored = restore_without_bad_queues(survey)?;
+    if !is_restored {
+        log::warn!("rebuilding the consume queues: {error}");
+    }
+    Ok(is_restored)
 }
 
 /// Returns true if `error` may be about a bad sector, and the operator accepts to skip one.

@@ -21,7 +21,7 @@ use crate::files::{
 };
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_losses};
 use crate::index::consume_queue::{QueueStorage, Queues};
-use crate::log::{Ancestry, Descent, read_acknowledged};
+use crate::log::{Ancestry, Descent, Scan, read_acknowledged};
 use crate::options::{OnDamage, OptionScope, Options, Table};
 use crate::read::retry_reading;
 
@@ -107,7 +107,9 @@ pub fn find_root(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Path
     if !holds_store(disk, root)? {
         refuse_dledger_root(disk, root)?;
         if !may_create && !has_log_elsewhere(disk, root, options)? {
-            return Err(no_store(root));
+            let advice = "`spanlog init --adopt` makes a new root";
+            let error = no_store(root);
+            return Err(if options.adopt { error.with_advice(advice) } else { error });
         }
         if !options.read_only {
             let given = if options.adopt { &[][..] } else { &options.directories };
@@ -210,6 +212,12 @@ pub(super) fn fetches_gaps(survey: &Survey) -> bool {
 /// Returns true if the root takes over a log, and cannot tell whether that was closed.
 pub(super) fn is_new_root(survey: &Survey) -> bool {
     survey.options.adopt && survey.watermarks.is_none()
+}
+
+/// Returns a scan of the log that begins at `from`, and uses all disks at once.
+#[must_use]
+pub fn scan_from(survey: &Survey, from: Position) -> Scan {
+    Scan::new(survey.snapshot.clone(), from).reading_ahead(&survey.directories, survey.flushed())
 }
 
 /// Returns the ids of the directories in the registry, if it can be read.
@@ -475,7 +483,7 @@ impl Survey {
     /// offsets, some of which the log no longer contains.
     pub fn invalidate_offset_table(&self) -> Result<()> {
         let Some(offset_table) = self.offset_table.clone() else { return Ok(()) };
-        let bytes = OffsetTable { last: None, ..offset_table }.encode();
+        let bytes = OffsetTable { last: None, shortfall: None, ..offset_table }.encode();
         self.disk.replace(&self.offset_table_path(), &bytes)
     }
 

@@ -7,7 +7,7 @@ use std::ops::Range;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::Result;
-use spanlog_engine::index::consume_queue::{ConsumeQueue, Sizes, sum_bytes};
+use spanlog_engine::index::consume_queue::{ConsumeQueue, Sizes, backfilled_from, sum_bytes};
 use spanlog_engine::read::{Cutoff, MOVED_TOPIC, copy_overhead};
 
 use crate::cursor::{CursorsByTopic, UnfinishedJobs};
@@ -47,15 +47,21 @@ pub(super) fn first_young(engine: &Engine, queue: &ConsumeQueue, cutoff: Option<
     }
 }
 
+/// Returns the first offset that can count. Appends must not wait for a backfill, which may take
+/// days.
+fn first_counted(queue: &ConsumeQueue) -> u64 {
+    queue.bounds().min.get().max(backfilled_from(queue))
+}
+
 /// Returns the bytes of the `jobs` that a queue still has. `sum` measures consecutive offsets.
 pub(super) fn bytes_of(
     queue: &ConsumeQueue,
     jobs: &UnfinishedJobs,
     sum: impl FnOnce(Range<u64>) -> Result<u64>,
 ) -> Result<u64> {
-    let bounds = queue.bounds();
-    let mut bytes = sum(jobs.from.max(bounds.min.get())..bounds.max.get())?;
-    for &offset in jobs.pending.range(bounds.min.get()..) {
+    let first = first_counted(queue);
+    let mut bytes = sum(jobs.from.max(first)..queue.bounds().max.get())?;
+    for &offset in jobs.pending.range(first..) {
         bytes += sum_bytes(queue, offset..offset + 1)?;
     }
     Ok(bytes + jobs.awaited_bytes)
@@ -78,7 +84,7 @@ pub(super) fn measure_letters(
             if let Some(copies) = piece.copies() {
                 bytes += moved_bytes(engine, &[copies])?;
             } else if let Some(queue) = &queue {
-                let min = queue.bounds().min.get();
+                let min = first_counted(queue);
                 bytes += sum(queue, piece.offsets.start.max(min)..piece.offsets.end)?;
             }
         }
@@ -89,7 +95,7 @@ pub(super) fn measure_letters(
 /// Returns the bytes that the messages with these copies had in their queues.
 pub(super) fn moved_bytes(engine: &Engine, ranges: &[Range<u64>]) -> Result<u64> {
     let Some(copies) = engine.queues().find(MOVED_TOPIC, 0) else { return Ok(0) };
-    let min = copies.bounds().min.get();
+    let min = first_counted(&copies);
     let mut bytes = 0;
     for offsets in ranges {
         let kept = offsets.start.max(min)..offsets.end;

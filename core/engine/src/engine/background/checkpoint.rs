@@ -20,9 +20,10 @@ use crate::files::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
 use crate::index::checkpoint::{
     Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue, encode_catalogue,
 };
+use crate::index::consume_queue::shortfall::{self, Shortfall};
 use crate::index::consume_queue::{
-    Bounds, IndexEntry, backfill, backfill_end, find_min_until, forget, is_forgotten, release,
-    shorten,
+    Bounds, IndexEntry, backfill, backfill_end, find_min_until, find_origins, forget, is_forgotten,
+    release, shorten,
 };
 use crate::index::key_index::{Catalogue, Shape};
 use crate::log::{Log, LogState, Purpose};
@@ -137,6 +138,7 @@ impl<'a> Checkpointer<'a> {
         let keys = if has_all_keys { engine.keys.begin_sync(clean) } else { None };
         drop(indexing);
         let start = engine.queues.start();
+        let unreadable = shortfall::unreadable(&engine.queues);
         let backfill = backfill::remaining(&engine.queues);
         let mut queues = engine.queues.bounds();
         let backfill = backfill::with_skipped(&engine.queues, backfill);
@@ -144,8 +146,10 @@ impl<'a> Checkpointer<'a> {
         let reservations = engine.queues.reservations();
         engine.flush_behind_appender()?;
         engine.write_entries(may_retry_queues(engine));
-        // If index entries are only in memory, the next open has to rebuild the queues.
-        let last = if engine.queues.has_failures() { None } else { last };
+        let shortfall =
+            Shortfall { last, unwritten: shortfall::unwritten(&engine.queues), unreadable };
+        // RocketMQ has to rebuild the queues if index entries are only in memory.
+        let last = last.filter(|_| shortfall.unwritten.is_empty());
         engine.queues.sync()?;
         debug_assert!(position <= engine.log.flushed(), "a checkpoint covers only durable records");
         // An offset table without a last record matches no log that has any, so the next open
@@ -154,10 +158,17 @@ impl<'a> Checkpointer<'a> {
             || lacks_starts
             || checkpoints.built_with_gaps()
             || engine.queues.has_lost_file();
-        let known = if needs_rebuild { None } else { last };
-        let min_until = find_min_until(&engine.queues, &queues);
-        let mut table =
-            OffsetTable { position, start, last: known, queues, times, backfill, min_until };
+        let mut table = OffsetTable {
+            position,
+            start,
+            last: last.filter(|_| !needs_rebuild && shortfall.is_empty()),
+            min_until: find_min_until(&engine.queues, &queues),
+            origins: find_origins(&engine.queues, &queues),
+            shortfall: Some(shortfall).filter(|shortfall| !needs_rebuild && !shortfall.is_empty()),
+            queues,
+            times,
+            backfill,
+        };
         if checkpoints.built_with_gaps() && engine.log.status.is(LogState::EndMissing) {
             // Offline records may have later offsets. So the table must not reach the end of the
             // log, or the next opening would append after its offsets.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{NextOffsets, Position};
 use crate::files::envelope::{self, Kind};
+use crate::index::consume_queue::shortfall::Shortfall;
 use crate::index::consume_queue::{Backfill, Bounds, Times, is_valid_queue};
 
 /// Maximum length of a table that has only bounds, without its queues.
@@ -39,6 +40,13 @@ pub struct OffsetTable {
     /// unless there are many queues. It has an envelope of its own.
     #[serde(skip)]
     pub(crate) min_until: Vec<Position>,
+    /// For each queue: the segment that had its offset 0. Empty if all are 0. It has an envelope of
+    /// its own.
+    #[serde(skip)]
+    pub(crate) origins: Vec<Position>,
+    /// Why `last` is `None`, if only some queues are the reason. It has an envelope of its own.
+    #[serde(skip)]
+    pub(crate) shortfall: Option<Shortfall>,
 }
 
 impl OffsetTable {
@@ -60,6 +68,8 @@ impl OffsetTable {
             times: Times::default(),
             backfill: None,
             min_until: Vec::new(),
+            origins: Vec::new(),
+            shortfall: None,
         }
     }
 
@@ -94,6 +104,12 @@ impl OffsetTable {
         if !self.min_until.is_empty() {
             bytes.extend(envelope::encode(Kind::QueueStarts, &self.min_until));
         }
+        if !self.origins.is_empty() {
+            bytes.extend(envelope::encode(Kind::QueueOrigins, &self.origins));
+        }
+        if let Some(shortfall) = &self.shortfall {
+            bytes.extend(envelope::encode(Kind::Shortfall, shortfall));
+        }
         bytes.extend(envelope::encode(Kind::OffsetTable, self));
         bytes
     }
@@ -114,10 +130,14 @@ impl OffsetTable {
     pub fn decode(mut from: &[u8]) -> Option<Self> {
         let backfill = envelope::take(Kind::Backfill, &mut from);
         let min_until = envelope::take(Kind::QueueStarts, &mut from).unwrap_or_default();
+        let origins = envelope::take(Kind::QueueOrigins, &mut from).unwrap_or_default();
+        let shortfall = envelope::take(Kind::Shortfall, &mut from);
         let table = envelope::decode(Kind::OffsetTable, from).ok()?;
-        let mut table = Self { backfill, min_until, ..table };
-        if !table.min_until.is_empty() && table.min_until.len() != table.queues.len() {
-            return None;
+        let mut table = Self { backfill, min_until, origins, shortfall, ..table };
+        for positions in [&table.min_until, &table.origins] {
+            if !positions.is_empty() && positions.len() != table.queues.len() {
+                return None;
+            }
         }
         if table.backfill_end() > table.position {
             return None;
@@ -132,7 +152,8 @@ impl OffsetTable {
         if table.position > Position::MAX_STORED || !table.times.is_within_limits() {
             return None;
         }
-        if let Some((last, _)) = table.last
+        let last = table.shortfall.as_ref().map_or(table.last, |shortfall| shortfall.last);
+        if let Some((last, _)) = last.max(table.last)
             && last > Position::MAX_STORED
         {
             return None;
@@ -153,6 +174,7 @@ mod tests {
     use crate::base::clock_steps::{ClockStep, MAX_STEPS};
     use crate::base::offsets::{ClockJump, QueueOffset};
     use crate::index::consume_queue::TimeRun;
+    use crate::index::consume_queue::shortfall::FirstUnwritten;
 
     fn offset_table() -> OffsetTable {
         let bounds = Bounds { min: QueueOffset::new(3), max: QueueOffset::new(9) };
@@ -188,6 +210,26 @@ mod tests {
         assert_eq!(bytes[..13], *b"SPAN\x11\x01\0\0\0\x03\x02\x08\x09");
         assert_eq!(OffsetTable::decode(&bytes), Some(table.clone()));
         table.min_until.pop();
+        assert_eq!(OffsetTable::decode(&table.encode()), None);
+    }
+
+    #[test]
+    fn origins_and_a_shortfall_precede_the_table() {
+        let mut table = offset_table();
+        table.origins = vec![Position::ZERO, Position::new(9)];
+        let first =
+            FirstUnwritten { offset: QueueOffset::new(5), position: Some(Position::new(8)) };
+        table.shortfall = Some(Shortfall {
+            last: Some((Position::new(6), 2)),
+            unwritten: [(("a".to_owned(), 3), first)].into(),
+            unreadable: [("b".to_owned(), 4)].into(),
+        });
+        let bytes = table.encode();
+        assert_eq!(bytes[..13], *b"SPAN\x12\x01\0\0\0\x03\x02\0\x09");
+        assert_eq!(bytes[17..27], *b"SPAN\x13\x01\0\0\0\x0E");
+        assert_eq!(bytes[27..41], [1, 6, 4, 1, 1, b'a', 3, 5, 1, 8, 1, 1, b'b', 4]);
+        assert_eq!(OffsetTable::decode(&bytes), Some(table.clone()));
+        table.origins.pop();
         assert_eq!(OffsetTable::decode(&table.encode()), None);
     }
 

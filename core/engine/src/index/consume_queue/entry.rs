@@ -1,9 +1,13 @@
 //! Consume queue entries: 20 bytes each, in RocketMQ's format (`FORMAT.md`, section 4).
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::base::bytes;
 use crate::base::offsets::Position;
+use crate::disk::reserve_memory;
+use crate::error::Result;
 use crate::record::{DELAY_TOPIC, MessageView};
 
 /// Length of an index entry in bytes.
@@ -179,6 +183,30 @@ fn visit_where(bytes: &[u8], is_wanted: &impl Fn(i32) -> bool, visit: &mut dyn F
             visit(number, entry);
         }
     }
+}
+
+/// Encodes the entries at `offsets`. Those that were not `found` become fillers. `next` is the
+/// entry of the first message after them.
+pub(crate) fn encode_with_fillers(
+    found: &BTreeMap<u64, IndexEntry>,
+    offsets: Range<u64>,
+    next: IndexEntry,
+    segment_len: u64,
+) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    reserve_memory(&mut bytes, ((offsets.end - offsets.start) * INDEX_ENTRY_BYTES) as usize)?;
+    let mut found = found.range(offsets.clone()).peekable();
+    for offset in offsets {
+        let entry = match found.next_if(|(at, _)| **at == offset) {
+            Some((_, entry)) => *entry,
+            None => {
+                let next = found.peek().map_or(next, |(_, entry)| **entry);
+                IndexEntry::filler_before(next, segment_len)
+            }
+        };
+        bytes.extend_from_slice(&entry.encode());
+    }
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use crate::base::offsets::Position;
 use crate::base::sync::RwLock;
 use crate::disk::{
-    Access, Disk, Entry, EntryKind, File, Limits, Map, check_access, is_out_of_resources,
-    list_if_exists, store_dir_exists,
+    Access, Disk, Entry, EntryKind, File, Limits, Map, PAGE_BYTES, check_access, is_device_error,
+    is_out_of_resources, list_if_exists, store_dir_exists,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::{parse_segment_name, segment_name};
@@ -569,6 +569,49 @@ impl EntryFiles {
             synced?;
         }
         Ok(())
+    }
+
+    /// Returns the offsets of all entries in the unreadable pages around the one at `offset`, or
+    /// only that offset if it can be read.
+    pub(super) fn unreadable_around(&self, offset: u64) -> Result<Range<u64>> {
+        let at = Position::new(offset * INDEX_ENTRY_BYTES);
+        let snapshot = self.snapshot();
+        let Some(segment) = snapshot.find(at) else { return Ok(offset..offset + 1) };
+        let file = segment.file()?;
+        segment.close_file();
+        let len = segment.len_bytes();
+        let is_unreadable = |page: u64| {
+            let mut bytes = vec![0; PAGE_BYTES.min(len - page * PAGE_BYTES) as usize];
+            file.read_at(page * PAGE_BYTES, &mut bytes).is_err_and(|error| is_device_error(&error))
+        };
+        let at = at - segment.base();
+        let mut pages = at / PAGE_BYTES..(at + INDEX_ENTRY_BYTES).div_ceil(PAGE_BYTES);
+        if !pages.clone().any(is_unreadable) {
+            return Ok(offset..offset + 1);
+        }
+        while pages.start > 0 && is_unreadable(pages.start - 1) {
+            pages.start -= 1;
+        }
+        while pages.end * PAGE_BYTES < len && is_unreadable(pages.end) {
+            pages.end += 1;
+        }
+        let start = segment.base().get() + pages.start * PAGE_BYTES;
+        let end = segment.base().get() + len.min(pages.end * PAGE_BYTES);
+        Ok(start / INDEX_ENTRY_BYTES..end.div_ceil(INDEX_ENTRY_BYTES))
+    }
+
+    /// Writes entries durably with one call, so that the system need not read the pages that they
+    /// cover. Returns false unless one file has their offsets.
+    pub(super) fn overwrite(&self, offset: u64, entries: &[u8]) -> Result<bool> {
+        let at = Position::new(offset * INDEX_ENTRY_BYTES);
+        let snapshot = self.snapshot();
+        let segment = snapshot.find(at).filter(|file| at + entries.len() as u64 <= file.end());
+        let Some(segment) = segment else { return Ok(false) };
+        let file = segment.file()?;
+        segment.close_file();
+        let written = file.write_at(at - segment.base(), entries);
+        self.clear_cache();
+        written.and_then(|()| file.sync()).map(|()| true)
     }
 
     /// Creates the files from the one that contains `offset` up to the first one, durably and full

@@ -20,6 +20,7 @@ mod tests;
 mod times;
 mod topic;
 
+pub(crate) use entry::encode_with_fillers;
 pub use entry::{INDEX_ENTRY_BYTES, IndexEntry};
 pub(crate) use expired::is_hidden;
 pub use expired::{expire_below, first_undeleted, has_expired, outdated_expirations, set_expired};
@@ -29,15 +30,19 @@ pub use gap_limit::GapLimit;
 pub(crate) use gap_limit::{MAX_EXPECTED_GAP, MAX_GAP};
 pub use queue::backfill::backfilled_from;
 pub(crate) use queue::backfill::{Backfill, backfill_end};
+pub use queue::missing::end_of_messages_before;
 pub use queue::placeholders::{end_of_placeholders, end_of_unused};
+pub(crate) use queue::rebuild::Records;
 pub use queue::release::last_deleted_position;
-pub use queue::{Bounds, ConsumeQueue, check_backfilled};
+pub use queue::{Bounds, ConsumeQueue, check_backfilled, origin};
 pub(crate) use queue::{
-    awaits_backfill, backfill, forget, is_forgotten, is_removed, placeholders, release, shorten,
+    awaits_backfill, backfill, forget, is_forgotten, is_removed, placeholders, release, restore,
+    shorten, shortfall,
 };
 pub use queues::{Queues, needs_rebuild};
 pub(crate) use queues::{
-    Unopened, discard_files, file_bytes_before, find_corrupt, find_min_until, is_valid_queue,
+    Unopened, add_corrupt, discard_files, file_bytes_before, find_min_until, find_origins,
+    is_valid_queue, restore_origins,
 };
 pub use sizes::{Sizes, estimate_bytes, sum_bytes};
 pub use table::QueueRef;

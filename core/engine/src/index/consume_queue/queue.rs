@@ -4,12 +4,14 @@ pub(crate) mod backfill;
 mod delete;
 mod end;
 pub(crate) mod forget;
-mod missing;
+pub(super) mod missing;
 mod open;
 pub(crate) mod placeholders;
+pub(super) mod rebuild;
 pub(crate) mod release;
-mod restore;
+pub(crate) mod restore;
 pub(crate) mod shorten;
+pub(crate) mod shortfall;
 mod write;
 
 use std::sync::Arc;
@@ -62,6 +64,8 @@ pub struct ConsumeQueue {
     /// `min` is correct while the log starts below this position.
     pub(super) min_until: AtomicU64,
     max: AtomicU64,
+    /// See [`origin`].
+    pub(super) origin: AtomicU64,
     /// Messages below this offset were deleted with their topic.
     deleted_below: AtomicU64,
     /// Messages below this offset have expired by the retention of their topic.
@@ -137,6 +141,7 @@ impl ConsumeQueue {
             min: AtomicU64::new(bounds.min.get()),
             min_until: AtomicU64::new(0),
             max: AtomicU64::new(bounds.max.get()),
+            origin: AtomicU64::new(0),
             deleted_below: AtomicU64::new(0),
             expired_below: AtomicU64::new(0),
             lost_from: AtomicU64::new(u64::MAX),
@@ -308,6 +313,11 @@ impl ConsumeQueue {
             self.start_at(state, offset);
             self.min_until.store(entry.position.get() + 1, Ordering::Release);
             state.first_filler = Some(filler);
+            if offset == 0 {
+                let position = entry.position.get();
+                let base = position - position % self.files.segment_len();
+                self.origin.store(base, Ordering::Release);
+            }
         } else if offset > end {
             let last = if offset - end > 1 { format!(" to {}", offset - 1) } else { String::new() };
             log::warn!("queue {}/{}: missing messages: {end}{last}", self.topic, self.id);
@@ -551,6 +561,13 @@ impl ConsumeQueue {
 pub(crate) fn awaits_backfill(queue: &ConsumeQueue) -> bool {
     queue.lost_from.load(Ordering::Acquire) != u64::MAX
         && queue.files.storage.backfill_end() > Position::ZERO
+}
+
+/// Returns the start of the segment that had offset 0 of the queue, or 0 if that is not known.
+/// Earlier records with its name belong to a topic that was forgotten.
+#[must_use]
+pub fn origin(queue: &ConsumeQueue) -> Position {
+    Position::new(queue.origin.load(Ordering::Acquire))
 }
 
 /// Fails with `Offline` if a new root has yet to index the message at `offset`.

@@ -17,7 +17,7 @@ use crate::index::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::index::consume_queue::files::{EntryFiles, Opener, QueueStorage};
 use crate::index::consume_queue::gap_limit::{GapLimit, MAX_OFFSET};
 use crate::index::consume_queue::queue::{
-    Bounds, ConsumeQueue, close_files, is_forgotten, pass_deleted, takes_space,
+    Bounds, ConsumeQueue, close_files, is_forgotten, origin, pass_deleted, takes_space,
 };
 use crate::index::consume_queue::table::{QueueRef, QueueTable};
 use crate::index::consume_queue::times::Times;
@@ -92,6 +92,8 @@ pub(super) struct Worklists {
     pub(super) grown: Vec<Arc<ConsumeQueue>>,
     /// The ranges of the log that the backfill has to read again.
     pub(super) skipped: Vec<Range<Position>>,
+    /// Queues whose minimum offsets could not be raised, because their files cannot be read.
+    pub(super) unreadable: BTreeSet<(String, u32)>,
 }
 
 /// What [`Queues::sync`] keeps from one call to the next.
@@ -299,39 +301,57 @@ impl Queues {
         }
     }
 
-    /// Returns true if a file has become inaccessible. The next open has to rebuild the queues.
+    /// Returns true if a file has become inaccessible, and may lack entries. The next open has to
+    /// rebuild the queues.
     #[must_use]
     pub(crate) fn has_lost_file(&self) -> bool {
         self.has_lost_file.load(Ordering::Acquire)
     }
 
+    /// Returns true if the files of some queue were found to be inaccessible or unreadable.
+    #[must_use]
+    pub(crate) fn has_bad_files(&self) -> bool {
+        self.has_lost_file() || !self.worklists.lock().unreadable.is_empty()
+    }
+
     /// Drops the error of a file that has become inaccessible, so that one queue does not stop the
     /// checkpoints and the cleaning of all others.
     pub(super) fn isolate_inaccessible(&self, outcome: Result<()>) -> Result<()> {
-        let Err(error) = outcome else { return Ok(()) };
-        self.lose_file_if(is_inaccessible(&error), error)
+        match outcome {
+            Err(error) if is_inaccessible(&error) => {
+                if !self.has_lost_file.swap(true, Ordering::AcqRel) {
+                    log::warn!(
+                        "the consume queues are rebuilt when the store is reopened: {error}"
+                    );
+                }
+                Ok(())
+            }
+            outcome => outcome,
+        }
     }
 
-    /// Likewise for a file that cannot be read for any lasting reason, or that `queue` could not
-    /// rebuild.
+    /// Likewise for the `outcome` of raising the minimum offset of `queue`, if a file cannot be
+    /// read for any lasting reason, or could not be rebuilt.
     fn isolate_unreadable(&self, queue: &ConsumeQueue, outcome: Result<()>) -> Result<()> {
         if !queue.is_open() && self.has_lost_file() {
             return Ok(());
         }
-        let Err(error) = outcome else { return Ok(()) };
+        let name = || (queue.topic().to_owned(), queue.id());
+        let Err(error) = outcome else {
+            let unreadable = &mut self.worklists.lock().unreadable;
+            if !unreadable.is_empty() {
+                unreadable.remove(&name());
+            }
+            return Ok(());
+        };
         let disk = self.storage.disk.as_ref();
         let is_unreadable = error.path().is_some_and(|path| is_unreadable(disk, path));
         // If the whole disk fails, the file may be intact when that ends.
-        let is_unreadable = is_unreadable && disk.list(&self.dir).is_ok();
-        self.lose_file_if(is_unreadable || is_inaccessible(&error), error)
-    }
-
-    fn lose_file_if(&self, is_lost: bool, error: Error) -> Result<()> {
-        if !is_lost {
-            return Err(error);
+        if !is_unreadable || disk.list(&self.dir).is_err() {
+            return self.isolate_inaccessible(Err(error));
         }
-        if !self.has_lost_file.swap(true, Ordering::AcqRel) {
-            log::warn!("the consume queues are rebuilt when the store is reopened: {error}");
+        if self.worklists.lock().unreadable.insert(name()) {
+            log::warn!("the queue is rebuilt when the store is reopened, or by a scrub: {error}");
         }
         Ok(())
     }
@@ -472,10 +492,8 @@ impl Queues {
         let mut removed = 0;
         self.times().remove_before(start);
         for queue in self.all() {
-            match queue.remove_before(start) {
-                Ok(count) => removed += count,
-                Err(error) => self.isolate_unreadable(&queue, Err(error))?,
-            }
+            let outcome = queue.remove_before(start).map(|count| removed += count);
+            self.isolate_unreadable(&queue, outcome)?;
         }
         self.set_start(start);
         Ok(removed)
@@ -701,20 +719,54 @@ pub(crate) fn find_min_until(
     found
 }
 
-/// Returns the `known` queues whose files are missing or corrupt, in a log that begins at `start`.
-pub(crate) fn find_corrupt(
+/// Returns the [`origin`] of each of the `saved` queues, or nothing if all are 0.
+pub(crate) fn find_origins(
+    queues: &Queues,
+    saved: &BTreeMap<(String, u32), Bounds>,
+) -> Vec<Position> {
+    let mut found = Vec::with_capacity(saved.len());
+    for (topic, id) in saved.keys() {
+        found.push(queues.find(topic, *id).map_or(Position::ZERO, |queue| origin(&queue)));
+    }
+    if found.iter().all(|origin| *origin == Position::ZERO) {
+        found.clear();
+    }
+    found
+}
+
+/// Gives the `saved` queues the result of [`find_origins`], unless the log has shown a later one.
+/// The log ends at `end`.
+pub(crate) fn restore_origins(
+    queues: &Queues,
+    saved: &BTreeMap<(String, u32), Bounds>,
+    origins: &[Position],
+    end: Position,
+) {
+    for ((topic, id), origin) in saved.keys().zip(origins) {
+        if let Some(queue) = queues.find(topic, *id) {
+            queue.origin.fetch_max(end.min(*origin).get(), Ordering::AcqRel);
+        }
+    }
+}
+
+/// Adds the `known` queues to `bad` whose files are missing or corrupt, in a log that begins at
+/// `start`.
+pub(crate) fn add_corrupt(
     queues: &Queues,
     known: &BTreeMap<(String, u32), Bounds>,
     start: Position,
-) -> Result<BTreeSet<(String, u32)>> {
-    let mut corrupt = BTreeSet::new();
+    bad: &mut BTreeSet<(String, u32)>,
+) -> Result<()> {
     for (name, bounds) in known {
+        if bad.contains(name) {
+            continue;
+        }
         match unopened(queues, &name.0, name.1, *bounds).open_files(start) {
-            Err(error) if error.kind() == ErrorKind::Corrupt => drop(corrupt.insert(name.clone())),
+            Err(error) if error.kind() == ErrorKind::Corrupt => drop(bad.insert(name.clone())),
             outcome => outcome?,
         }
     }
-    Ok(corrupt)
+    Ok(())
 }
 
 /// Deletes the files of a queue that cannot be used.

@@ -124,11 +124,13 @@ fn read_slot(file: &IndexFile, opened: &Opened, slot: u32) -> Result<u32> {
         return Ok(cache.get(slot));
     }
     let at = file.shape.slot_at(slot);
-    if let Opened::Mapped(map) = opened {
-        // The writer must not wait for the disk behind the lock.
-        map.make_resident(at..at + SLOT_BYTES)?;
-    }
+    let Opened::Mapped(map) = opened else {
+        let _slots = file.slots.lock();
+        let [number] = opened.words().load(at)?;
+        return Ok(number);
+    };
+    // The writer must not wait for the disk behind the lock.
+    map.make_resident(at..at + SLOT_BYTES)?;
     let _slots = file.slots.lock();
-    let [number] = opened.words().load(at)?;
-    Ok(number)
+    map.load_word(at)
 }

@@ -55,6 +55,9 @@ pub(super) fn move_next(engine: &Engine, schedule: &mut Schedule) -> bool {
             plan_relief(engine, &is_allowed).or_else(|| plan_drain(engine, &draining, &is_allowed));
         let Some((file, target)) = planned else { return false };
         let Err(error) = move_or_rebuild(engine, &file, &target) else { return true };
+        if error.kind() == ErrorKind::Closed {
+            return false;
+        }
         log::warn!("cannot move a file of the key index: {error}");
         failed.insert((file.directory(), place_of(&target)), now_ms);
     }
@@ -76,12 +79,44 @@ pub fn drain_key_file(engine: &Engine, directory: &Directory) -> Result<bool> {
         return Ok(false);
     }
     // Its role may have been changed back.
-    let is_allowed = |_: &IndexFile, target: &Directory| place_of(target) != Some(directory.id);
-    let Some((file, target)) = plan_drain(engine, slice::from_ref(directory), &is_allowed) else {
-        let text = "no other disk has room for the files of the key index in the directory";
-        return Err(Error::new(ErrorKind::Full, text).at(&directory.path));
-    };
-    move_or_rebuild(engine, &file, &target).map(|()| true)
+    let mut excluded = vec![Some(directory.id)];
+    let mut failure = no_room(directory);
+    loop {
+        let is_allowed = |_: &IndexFile, target: &Directory| !excluded.contains(&place_of(target));
+        let Some((file, target)) = plan_drain(engine, slice::from_ref(directory), &is_allowed)
+        else {
+            return Err(failure);
+        };
+        match move_or_rebuild(engine, &file, &target) {
+            Err(error) if error.kind() != ErrorKind::Closed => failure = error,
+            outcome => return outcome.map(|()| true),
+        }
+        excluded.push(place_of(&target));
+    }
+}
+
+/// Fails with `Full` unless the other disks stay below `force` with the files of `directory`.
+pub fn check_room_to_drain_key_files(engine: &Engine, directory: &Directory) -> Result<()> {
+    let files = engine.keys.files();
+    let mut left =
+        files.iter().filter(|file| file.directory() == Some(directory.id)).count() as u64;
+    let bytes = engine.keys.shape().file_len();
+    let root = root_of(engine);
+    let mut places = targets(engine);
+    places.retain(|row| row.id != directory.id);
+    places.push(root);
+    let mut disks = BTreeSet::new();
+    for place in places.iter().filter(|place| disks.insert(place.device)) {
+        let wanted = left;
+        left -= (1..=wanted).take_while(|count| place.has_room(count * bytes)).count() as u64;
+    }
+    if left > 0 { Err(no_room(directory).with_limit(left * bytes)) } else { Ok(()) }
+}
+
+fn no_room(directory: &Directory) -> Error {
+    let text = "no other disk has room for the files of the key index in the directory";
+    let advice = "add a directory, or turn the option key_index off";
+    Error::new(ErrorKind::Full, text).with_advice(advice).at(&directory.path)
 }
 
 /// Fails with `Full` unless the root has room for the files that have left it.
@@ -168,18 +203,22 @@ fn find_target(
     is_allowed: Allowed<'_>,
 ) -> Option<Directory> {
     let bytes = file.segment.len_bytes();
-    let root_device = root_of(engine).device;
     let available = |row: &Directory| row.usage.map_or(0, |usage| usage.available_bytes());
-    let mut targets = engine.directories.all();
+    let mut targets = targets(engine);
     targets.retain(|row| {
-        row.takes_segments
-            && row.device != root_device
-            && available(row) >= bytes
-            && row.pressure_after(bytes) < limit
-            && engine.directories.drives().is_ready(row.id)
-            && is_allowed(file, row)
+        available(row) >= bytes && row.pressure_after(bytes) < limit && is_allowed(file, row)
     });
     targets.into_iter().max_by_key(available)
+}
+
+/// Returns the directories on other disks than the root that can take files.
+fn targets(engine: &Engine) -> Vec<Directory> {
+    let root_device = root_of(engine).device;
+    let drives = engine.directories.drives();
+    let mut targets = engine.directories.all();
+    targets
+        .retain(|row| row.takes_segments && row.device != root_device && drives.is_ready(row.id));
+    targets
 }
 
 /// Returns the id of a segment directory, or `None` for the root.
@@ -381,7 +420,7 @@ pub(crate) fn remove_key_files(engine: &Engine, directory: &Directory) {
     if directory.role != Role::ReadOnly
         && let Err(error) = remove_all_but(engine, directory, BTreeSet::new())
     {
-        log::debug!("the removed directory may keep files of the key index: {error}");
+        log::warn!("the removed directory may keep files of the key index: {error}");
     }
 }
 

@@ -9,7 +9,7 @@ use crate::engine::Engine;
 use crate::engine::backfill::try_index_skipped;
 use crate::engine::background::Checkpointer;
 use crate::engine::damage::examine_due;
-use crate::engine::entries::{is_damaged, range_around};
+use crate::engine::entries::{DamagedEntries, is_damaged};
 use crate::error::{ErrorKind, Result};
 use crate::log::{DamageCause, Effort, EntryName, EntryState, MAX_PAUSE_MS, REST_FACTOR, examine};
 
@@ -17,6 +17,8 @@ use crate::log::{DamageCause, Effort, EntryName, EntryState, MAX_PAUSE_MS, REST_
 #[derive(Debug)]
 pub(super) struct Search {
     name: EntryName,
+    /// `None` once a part of the log could not be read.
+    entries: Option<DamagedEntries>,
     remaining: Range<Position>,
     began_ms: i64,
 }
@@ -41,13 +43,14 @@ pub(super) fn run_errand(engine: &Engine, search: &mut Option<Search>) -> bool {
 impl Search {
     fn begin(engine: &Engine) -> Option<Self> {
         let began_ms = engine.clock.steady_ms();
-        let is_due = |state| matches!(state, EntryState::Damaged { due_ms } if due_ms <= began_ms);
         let name = engine.log.damage.with_scrub(|scrub| {
-            let due = scrub.entries.iter().filter(|(_, state)| is_due(**state));
+            let due = scrub.entries.iter().filter(|(_, state)| state.is_due(began_ms));
             due.min_by_key(|(_, state)| **state).map(|(name, _)| name.clone())
         })?;
-        let remaining = range_around(engine, &name).unwrap_or_default();
-        Some(Self { name, remaining, began_ms })
+        let entries = DamagedEntries::around(engine, &name).unwrap_or_default();
+        let remaining =
+            entries.as_ref().map(|entries| entries.positions.clone()).unwrap_or_default();
+        Some(Self { name, entries, remaining, began_ms })
     }
 
     /// Reads a piece, which repairs its entries. Returns the search unless it has ended.
@@ -58,6 +61,12 @@ impl Search {
             return None;
         }
         let Some((_, part)) = first_part(&engine.log.reader(), &self.remaining) else {
+            if let Some(entries) = self.entries.take() {
+                if let Err(error) = entries.rewrite(engine) {
+                    log::debug!("cannot rewrite index entries yet: {error}");
+                }
+                return Some(self);
+            }
             let now_ms = engine.clock.steady_ms();
             let due_ms = now_ms + MAX_PAUSE_MS.max(REST_FACTOR * (now_ms - self.began_ms));
             damage.with_scrub(|scrub| {
@@ -72,9 +81,15 @@ impl Search {
             return None;
         };
         self.remaining.start = part.end;
-        match Piece::read(engine, &part).and_then(|piece| piece.repair(engine)) {
+        let piece = Piece::read(engine, &part, &mut |view| {
+            self.entries.iter_mut().for_each(|entries| entries.add(engine, view));
+        });
+        match piece.and_then(|piece| piece.repair(engine)) {
             Ok(piece) => self.remaining.start = piece.end,
-            Err(error) => log::debug!("cannot repair an index entry yet: {error}"),
+            Err(error) => {
+                log::debug!("cannot repair an index entry yet: {error}");
+                self.entries = None;
+            }
         }
         Some(self)
     }

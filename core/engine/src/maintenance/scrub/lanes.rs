@@ -101,7 +101,8 @@ impl Lanes {
                 continue;
             };
             let engine = Arc::clone(engine);
-            self.lane(place).running = Some(drive.start(move || Piece::read(&engine, &range)));
+            self.lane(place).running =
+                Some(drive.start(move || Piece::read(&engine, &range, &mut |_| {})));
         }
         self.lanes.retain(|_, lane| !lane.ranges.is_empty());
     }

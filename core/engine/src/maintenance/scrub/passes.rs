@@ -10,6 +10,7 @@ use crate::base::sync::Mutex;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step, sleep};
 use crate::engine::damage::load_damage;
+use crate::engine::entries::suspect_expired_entries;
 use crate::log::{MAX_PAUSE_MS, Pace, Pass, first_store_ms};
 
 /// The first pass begins when the log is older than this share of the interval. So a store that
@@ -75,6 +76,16 @@ impl Scrubber {
     #[must_use]
     pub fn has_served(&self, ticket: Ticket) -> bool {
         self.engine.log.damage.with_scrub(|scrub| scrub.served >= ticket.0)
+    }
+
+    /// Returns true if a damaged index entry waits for an attempt to repair it.
+    #[must_use]
+    pub fn has_due_repairs(&self) -> bool {
+        let now_ms = self.engine.clock.steady_ms();
+        self.engine
+            .log
+            .damage
+            .with_scrub(|scrub| scrub.entries.values().any(|state| state.is_due(now_ms)))
     }
 
     /// Lets the scrub progress for a moment. Without background threads, this runs the step.
@@ -207,6 +218,7 @@ impl Work {
             self.pace = scrub.request.take().unwrap_or_default();
             self.serves = scrub.requested;
         });
+        suspect_expired_entries(engine);
         self.lanes = Lanes::default();
         self.lanes.add(&log.reader(), log.start()..log.flushed());
         let pass = self.pass.get_or_insert_default();

@@ -11,6 +11,7 @@ use crate::error::Result;
 use crate::index::consume_queue::IndexEntry;
 use crate::index::key_index::{audit_keys, hash_record};
 use crate::log::{Effort, EntryName, examine_with};
+use crate::record::MessageView;
 
 /// A piece that was read. Its damaged records are listed.
 #[derive(Debug)]
@@ -22,8 +23,12 @@ pub(super) struct Piece {
 }
 
 impl Piece {
-    /// Reads the first records of `range`. Writes nothing.
-    pub(super) fn read(engine: &Engine, range: &Range<Position>) -> Result<Self> {
+    /// Reads the first records of `range`, and shows them to `visit`. Writes nothing.
+    pub(super) fn read(
+        engine: &Engine,
+        range: &Range<Position>,
+        visit: &mut dyn FnMut(&MessageView<'_>),
+    ) -> Result<Self> {
         let began_ms = engine.clock.steady_ms();
         let wanted = range.start..range.end.min(range.start + engine.disk.limits().step_bytes);
         let mut corrections = Vec::new();
@@ -31,6 +36,7 @@ impl Piece {
         let mut hashes = Vec::new();
         let mut keys = Vec::new();
         let end = examine_with(&engine.log, &wanted, Effort::Scrub, &mut |view| {
+            visit(view);
             hash_record(view, &mut hashes);
             keys.extend(hashes.drain(..).map(|hash| (view.position(), hash)));
             // Each read of a bad sector can take seconds.

@@ -97,3 +97,13 @@ impl ConsumeQueue {
         Ok((low, first))
     }
 }
+
+/// Returns the offset after the last message of a queue before `position`, if it has any there.
+pub fn end_of_messages_before(queue: &ConsumeQueue, position: Position) -> Result<Option<u64>> {
+    let min = queue.entry_bounds().min.get();
+    if position.get() < queue.min_until.load(Ordering::Acquire) {
+        return Ok(None);
+    }
+    let (end, _) = queue.bracket(position, min)?;
+    Ok(Some(end).filter(|end| min < *end))
+}

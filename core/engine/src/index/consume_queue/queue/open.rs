@@ -1,20 +1,15 @@
 //! Opens the files of a queue on first use, and rebuilds its entries if they are bad. Recovery
 //! leaves this for later if a store has many queues, or is read-only and has a long log.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::rebuild::{Records, rebuild};
 use crate::base::offsets::Position;
-use crate::disk::{Access, Clock, is_out_of_resources};
+use crate::disk::{Clock, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
-use crate::index::consume_queue::{ConsumeQueue, GapLimit, IndexEntry, Queues, needs_rebuild};
-use crate::record::MessageView;
-
-/// Calls its argument for the records of each segment, the newest segment first, until that returns
-/// true for the last record of one. Returns the range of the log after that.
-type Walk<'a> = &'a dyn Fn(&mut dyn FnMut(&MessageView<'_>) -> bool) -> Result<Range<Position>>;
+use crate::index::consume_queue::{ConsumeQueue, Queues, needs_rebuild};
 
 /// Time after a failed rebuild in which the log is not read for another one, in milliseconds.
 const REBUILD_PAUSE_MS: u64 = 60_000;
@@ -75,61 +70,20 @@ impl ConsumeQueue {
     }
 
     /// Returns true if all entries of the queue are in memory.
-    fn needs_no_files(&self) -> bool {
+    pub(super) fn needs_no_files(&self) -> bool {
         self.min.load(Ordering::Acquire) >= self.written.load(Ordering::Acquire)
-    }
-
-    /// Replaces the entries of the files by those that were `found` in the range `log`. They stay
-    /// in memory until they are written. Returns true if the queue has to be added to the changed
-    /// ones.
-    fn rebuild(&self, found: &BTreeMap<u64, IndexEntry>, log: &Range<Position>) -> Result<bool> {
-        let mut state = self.state.0.lock();
-        let mut offsets = self.min.load(Ordering::Acquire).min(state.first)..state.first;
-        if log.start.get() >= self.min_until.load(Ordering::Acquire) {
-            // Cleaning has deleted messages, and `min` was not raised yet.
-            offsets.start = match found.range(offsets.clone()).next() {
-                Some((&first, _)) => first,
-                None => offsets.end,
-            };
-        }
-        let missing = offsets.end - offsets.start - found.range(offsets.clone()).count() as u64;
-        if !GapLimit::default().allows(1, missing, true) {
-            let text = "the log lacks the messages of the queue: reopen the store";
-            return Err(Error::new(ErrorKind::Corrupt, text).at(&self.files.dir));
-        }
-        let segment_len = self.files.segment_len();
-        let end_of_log = IndexEntry { position: log.end, ..IndexEntry::FILLER };
-        let entries = offsets.clone().map(|offset| match found.range(offset..).next() {
-            Some((&at, &entry)) if at == offset => entry,
-            Some((_, &next)) => IndexEntry::filler_before(next, segment_len),
-            None => IndexEntry::filler_before(end_of_log, segment_len),
-        });
-        state.entries.splice(..0, entries.flat_map(|entry| entry.encode()));
-        state.first = offsets.start;
-        state.rebuilt_end = Some(offsets.end);
-        self.files.forget();
-        if state.entries.is_empty()
-            && self.files.storage.access == Access::Write
-            && let Err(error) = self.files.discard()
-        {
-            log::debug!("bad files remain until the queue is written: {error}");
-        }
-        self.min.fetch_max(state.first, Ordering::AcqRel);
-        self.written.store(state.first, Ordering::Release);
-        self.is_open.store(true, Ordering::Release);
-        Ok(!std::mem::replace(&mut state.is_changed, true))
     }
 }
 
 impl Queues {
     /// Opens the files of a queue, in a log that begins at `start`. If they are bad, checks all
-    /// other queues too, so that one `walk` rebuilds them all.
+    /// other queues too, so that one pass over the `log` rebuilds them all.
     pub(crate) fn open_queue(
         &self,
         queue: &Arc<ConsumeQueue>,
         start: Position,
         clock: &Clock,
-        walk: Walk<'_>,
+        log: &dyn Records,
     ) -> Result<()> {
         let mut failed = self.opening.lock();
         if queue.is_open() {
@@ -141,7 +95,7 @@ impl Queues {
         };
         if queue.needs_no_files() {
             log::log!(self.storage.rebuild_level(), "discarding the files of the queue: {damage}");
-            return self.replace_files(queue, &BTreeMap::new(), &(start..start));
+            return rebuild(self, slice::from_ref(queue), log);
         }
         if let Some((failed_ms, error)) = &*failed
             && failed_ms.abs_diff(clock.steady_ms()) < REBUILD_PAUSE_MS
@@ -155,7 +109,7 @@ impl Queues {
                 bad.push(other);
             }
         }
-        let error = match self.rebuild(&bad, walk) {
+        let error = match rebuild(self, &bad, log) {
             Err(error) if !is_out_of_resources(&error) => error,
             outcome => return outcome,
         };
@@ -163,47 +117,6 @@ impl Queues {
         let outcome = if queue.is_open() { Ok(()) } else { Err(rebuild_error(queue, &error)) };
         *failed = Some((clock.steady_ms(), error));
         outcome
-    }
-
-    /// Rebuilds as many of the queues as possible, and returns the first error.
-    fn rebuild(&self, queues: &[Arc<ConsumeQueue>], walk: Walk<'_>) -> Result<()> {
-        let mut found: BTreeMap<_, _> =
-            queues.iter().map(|queue| (queue.number, BTreeMap::new())).collect();
-        let mut incomplete = BTreeSet::new();
-        for queue in queues.iter().filter(|queue| !queue.needs_no_files()) {
-            incomplete.insert(queue.number);
-        }
-        let log = walk(&mut |view| {
-            if view.has_index_entry()
-                && let Some(queue) = self.find(view.topic(), view.queue())
-                && let Some(entries) = found.get_mut(&queue.number)
-            {
-                let entry = IndexEntry::of(view, &self.delay_levels);
-                entries.entry(view.queue_offset().get()).or_insert(entry);
-                if view.queue_offset() <= queue.entry_bounds().min {
-                    incomplete.remove(&queue.number);
-                }
-            }
-            incomplete.is_empty()
-        })?;
-        let mut outcome = Ok(());
-        for queue in queues {
-            let entries = found.remove(&queue.number).unwrap_or_default();
-            outcome = outcome.and(self.replace_files(queue, &entries, &log));
-        }
-        outcome
-    }
-
-    fn replace_files(
-        &self,
-        queue: &Arc<ConsumeQueue>,
-        found: &BTreeMap<u64, IndexEntry>,
-        log: &Range<Position>,
-    ) -> Result<()> {
-        if queue.rebuild(found, log)? && self.storage.access == Access::Write {
-            self.worklists.lock().changed.push(Arc::clone(queue));
-        }
-        Ok(())
     }
 }
 

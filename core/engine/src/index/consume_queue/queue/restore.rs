@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::error::{Error, ErrorKind, Result};
-use crate::index::consume_queue::{ConsumeQueue, IndexEntry};
+use crate::index::consume_queue::{ConsumeQueue, INDEX_ENTRY_BYTES, IndexEntry};
 
 impl ConsumeQueue {
     /// Returns the entries that point into `segment`, and the fillers before them, with the first
@@ -101,4 +101,29 @@ impl ConsumeQueue {
         self.min_until.store(0, Ordering::Release);
         self.min.fetch_min(offset, Ordering::AcqRel) > offset
     }
+}
+
+/// Returns the offsets of the entries that have to be written with the one at `offset`.
+pub(crate) fn damaged_around(queue: &ConsumeQueue, offset: u64) -> Result<Range<u64>> {
+    queue.open()?;
+    queue.files.unreadable_around(offset)
+}
+
+/// Overwrites `offsets` durably with `entries`, which are the first of them. Returns false if the
+/// files have later ones.
+pub(crate) fn overwrite(
+    queue: &ConsumeQueue,
+    offsets: &Range<u64>,
+    mut entries: Vec<u8>,
+) -> Result<bool> {
+    let len = |end: u64| (end.saturating_sub(offsets.start) * INDEX_ENTRY_BYTES) as usize;
+    let state = queue.state.0.lock();
+    let written = len(state.first.min(offsets.end));
+    if entries.len() < written || state.rebuilt_end.is_some() {
+        return Ok(false);
+    }
+    entries.truncate(written);
+    entries.resize(len(offsets.end), 0);
+    queue.min_until.store(0, Ordering::Release);
+    queue.files.overwrite(offsets.start, &entries)
 }

@@ -558,6 +558,9 @@ fn random_limits(rng: &mut Rng) -> Limits {
     if later.u32(..3) == 0 {
         limits.pending_records = later.usize(..6);
     }
+    if later.bool() {
+        limits.rebuilt_entries = later.usize(..12);
+    }
     limits
 }
 

@@ -24,6 +24,8 @@ pub struct Limits {
     pub step_bytes: u64,
     /// Bytes of the log after which it gets a checkpoint, from which a new root continues.
     pub replay_bytes: u64,
+    /// The rebuild of a queue writes its entries after a segment if it has found more than these.
+    pub rebuilt_entries: usize,
     /// The throttle counts each byte this many times.
     pub throttle_weight: u64,
     /// Each append seems this many bytes longer when the log judges whether its stream is fast.
@@ -55,6 +57,7 @@ impl Limits {
         step_bytes: 8 << 20,
         // A disk reads them in about a second.
         replay_bytes: 256 << 20,
+        rebuilt_entries: 8192,
         throttle_weight: 1,
         extra_write_bytes: 0,
         queue_weight: 1,

@@ -17,12 +17,6 @@ use crate::record::MessageView;
 
 const ENTRY_BYTES: usize = INDEX_ENTRY_BYTES as usize;
 
-/// Entries are settled after a segment if there are more than these.
-const MAX_UNSETTLED: usize = 8192;
-
-/// So many stay unsettled, because the lowest offsets may be those of corrupt records.
-const MIN_UNSETTLED: usize = 1024;
-
 /// The log, from which queues are rebuilt.
 pub(crate) trait Records {
     /// Returns the part that is indexed.
@@ -124,10 +118,12 @@ impl<'a> Rebuild<'a> {
     }
 
     fn limit_unsettled(&mut self) -> Result<()> {
-        if self.found.len() <= MAX_UNSETTLED {
+        let most = self.queue.files.storage.limits.rebuilt_entries;
+        if self.found.len() <= most {
             return Ok(());
         }
-        let first = *self.found.keys().nth(MIN_UNSETTLED).expect("there are more entries");
+        // The lowest offsets may be those of corrupt records.
+        let first = *self.found.keys().nth(most / 8).expect("there are more entries");
         self.settle(first.max(self.queue.min.load(Ordering::Acquire)))
     }
 

@@ -258,6 +258,7 @@ impl JournalFile {
     /// Writes the whole map into the other half, or into a new file if this one is too short. Waits
     /// for the disk only then, or if there was no flush since the current half began.
     pub fn start_half(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
+        self.abandon_if_failed();
         let Some(file) = self.file.clone() else { return self.create(content, flush_log) };
         let image = Image::of(content);
         let half = half_of(file.as_ref());
@@ -382,6 +383,18 @@ impl JournalFile {
         self.written += 1;
     }
 
+    /// Keeps a later caller from getting the error of a flush that was given up.
+    fn abandon_if_failed(&mut self) {
+        if self.file.as_ref().is_some_and(|file| file.has_failed_flush()) {
+            self.abandon();
+        }
+    }
+
+    /// Returns true if the disk certainly has no file.
+    pub fn is_absent(&self) -> bool {
+        self.file.is_none() && self.written == 0
+    }
+
     /// Fails if the root was deleted. A new file could replace the journal of another store then.
     fn check_root(&self) -> Result<()> {
         match self.directories.upgrade() {
@@ -495,6 +508,7 @@ impl JournalFile {
                 directories.drives().wait_for_deletion();
             }
         }
+        self.abandon_if_failed();
         if self.is_stale || self.file.is_none() && self.flushed < self.written {
             self.start_half(content, flush_log)?;
         }

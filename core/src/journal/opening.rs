@@ -82,7 +82,7 @@ impl Journal {
             self.hide_deleted()?;
         }
         // Before appends make the frames look valid that were ignored.
-        if is_ahead || self.with(|state| Ok(state.needs_flush))? {
+        if is_ahead || self.with(|state| Ok(state.needs_flush && !state.file().is_absent()))? {
             return self.flush();
         }
         // Changes that only the log has would be lost with its disk. After a failure, the step

@@ -186,6 +186,7 @@ impl State {
         };
         let is_saved = has_room && self.file().append(moment, changes, 0)?;
         let Self { content, file, outgoing, needs_flush, .. } = self;
+        let was_logged = !content.has_unlogged();
         content.moment = moment;
         outgoing.clear();
         changes.iter_mut().for_each(|change| content.apply_unlogged(change));
@@ -205,6 +206,10 @@ impl State {
             }
             if let Err(error) = outcome {
                 changes.iter_mut().rev().for_each(|change| content.apply_unlogged(change));
+                if was_logged && file.is_absent() {
+                    // Nothing has to be superseded, and a record would make an opening need a file.
+                    content.set_logged(moment.next);
+                }
                 return Err(error);
             }
             if file.half_bytes() != half_bytes {

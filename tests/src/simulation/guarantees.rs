@@ -1,7 +1,7 @@
 //! The guarantees of `docs/reference/guarantees.md`, and the checks that run after every step.
 
 use spanlog::read::KeyQuery;
-use spanlog::{Error, ErrorKind, Position, Store};
+use spanlog::{Error, ErrorKind, Position, ReadLimits, Store};
 
 use self::Guarantee::{
     Answers, Deletion, FailingDisk, Held, Jobs, Looking, Offsets, Reopening, State as HostState,
@@ -279,6 +279,11 @@ impl World {
         let Some(checkpoint) = self.checkpoint else { return Ok(()) };
         let recovery = store.recovery();
         let is_short = recovery.records == 0 || recovery.scanned_from.get() >= checkpoint;
+        // A table names no last record if all were lost. The opening then finds none before it.
+        let has_lost_all = self.model.has_lost_records
+            && recovery.rebuilt_queues
+            && first_record(store)?.is_none_or(|first| checkpoint <= first);
+        let is_short = is_short || has_lost_all;
         if !is_short && self.had_bad_sector(&self.root.join("consumequeue")) {
             self.excuse("bad-queue-slows-an-opening");
             self.checkpoint = None;
@@ -287,6 +292,20 @@ impl World {
         ensure!(Reopening, is_short, "the checkpoint at {checkpoint} was not used: {recovery:?}");
         Ok(())
     }
+}
+
+/// Returns the position of the first record that any queue can read.
+fn first_record(store: &Store) -> Checked<Option<u64>> {
+    let mut first = None;
+    for queue in store.queues()? {
+        let mut next = queue.bounds.min;
+        while next < queue.bounds.max {
+            let batch = store.read(&queue.topic, queue.queue, next, ReadLimits::new())?;
+            first = first.into_iter().chain(batch.get(0).map(|one| one.position().get())).min();
+            next = batch.next().max(next + 1);
+        }
+    }
+    Ok(first)
 }
 
 impl Model {

@@ -264,3 +264,25 @@ fn a_full_directory_can_be_drained() {
     assert_eq!(store.disks().unwrap()[0].segments, 0);
     check(&store, 0..5);
 }
+
+#[test]
+fn a_change_that_finds_no_room_for_the_first_journal_does_not_stop_an_opening() {
+    let changes: [fn(&Store); 2] = [
+        |store| assert!(store.set_state("key", Some(b"")).is_err()),
+        |store| store.delete_topic("other", false).unwrap(),
+    ];
+    for change in changes {
+        let machine = Machine::default();
+        let store = machine.open(options());
+        store.append(&Message::new("other", 0, b"")).unwrap();
+        append(&store, 0..3);
+        store.run(Task::Checkpoint).unwrap();
+        let root = Path::new(ROOT);
+        machine.mem.set_capacity(root, machine.mem.space(root).unwrap().used + (64 << 10));
+        change(&store);
+        drop(try_append(&store, 3));
+        store.close().unwrap();
+        assert_eq!(machine.mem.stat(&root.join(".spanlog/journal")).unwrap(), None);
+        machine.open(options()).close().unwrap();
+    }
+}

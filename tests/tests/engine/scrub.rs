@@ -276,6 +276,14 @@ fn a_pass_repairs_a_queue_with_a_bad_sector() {
     }
 }
 
+#[test]
+fn a_pass_repairs_a_bad_sector_whose_first_entries_are_deleted() {
+    let (_machine, store, _) = with_bad_queue_sector(0, |_, store| {
+        store.delete_topic(TOPIC, false).unwrap();
+    });
+    assert_eq!(store.scrub().unwrap().index_repairs, 1);
+}
+
 /// Retention has met the sector, and could not find the first message of the queue.
 #[test]
 fn a_repaired_queue_is_not_rebuilt_by_the_next_opening() {

@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 24] = [
+const MENDED_SEEDS: [u64; 26] = [
     320,
     547,
     549,
@@ -43,6 +43,8 @@ const MENDED_SEEDS: [u64; 24] = [
     209_260_933_462,
     9_100_606,
     9_100_835,
+    9_300_603,
+    9_300_696,
 ];
 
 /// Maximum number of seeds until the checks must detect a silent fault.

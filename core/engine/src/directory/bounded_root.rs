@@ -266,6 +266,10 @@ impl File for BoundedFile {
         })
     }
 
+    fn has_failed_flush(&self) -> bool {
+        self.shared().has_failed_flush.load(Ordering::Acquire)
+    }
+
     fn sync_range(&self, _map: &Map, _range: Range<u64>) -> Result<()> {
         self.sync()
     }

@@ -415,6 +415,12 @@ pub trait File: Send + Sync + Debug {
     /// Returns whether `path` leads to this file. Writes and flushes succeed even if it does not.
     fn presence(&self, path: &Path) -> Presence;
 
+    /// Returns true if a flush has failed after its caller had stopped waiting. No later one
+    /// succeeds.
+    fn has_failed_flush(&self) -> bool {
+        false
+    }
+
     /// Maps the whole file into memory.
     fn map(&self, access: Access) -> Result<Arc<Map>>;
 

@@ -128,13 +128,16 @@ fn has_record(engine: &Engine, name: &EntryName, entry: IndexEntry) -> Result<bo
 /// Returns true if a read cannot use the entry, and its record is not known to be the reason.
 pub(crate) fn is_damaged(engine: &Engine, name: &EntryName) -> bool {
     let Some(queue) = engine.queues.find(&name.topic, name.queue) else { return false };
-    if !queue.is_open() || name.offset < queue.bounds().min.get() {
+    let min = queue.bounds().min.get();
+    if !queue.is_open() || name.offset < min.min(queue.entry_bounds().min.get()) {
         return false;
     }
     match slot(&queue, name.offset) {
         Err(error) => {
             is_device_error(&error) && engine.directories.drives().root_failure().is_none()
         }
+        // No read needs a hidden message, but its page may have others.
+        Ok(_) if name.offset < min => false,
         Ok(Slot::Absent) => false,
         Ok(Slot::Invalid) => true,
         Ok(Slot::Entry(entry)) => {

@@ -63,7 +63,7 @@ impl Survey {
                     Some(&floor) if !(is_restored && self.table_needs_files(&key)) => floor,
                     _ => QueueOffset::ZERO,
                 };
-                queue.trim(floor, self.first_base())?;
+                self.queues.isolate_inaccessible(queue.trim(floor, self.first_base()))?;
             }
         }
         for (key, &end) in &ends {

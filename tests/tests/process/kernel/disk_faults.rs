@@ -19,7 +19,9 @@ use spanlog::repair::{Finding, FindingKind, Verification};
 use spanlog::report::{DirectoryReport, SegmentReport};
 use spanlog::{Durability, Error, ErrorKind, Options, Position, Store};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
-use spanlog_tests::small_store::{Survivors, bare_options, body, check, survivors, try_append};
+use spanlog_tests::small_store::{
+    Survivors, TOPIC, append, bare_options, body, check, survivors, try_append,
+};
 use spanlog_tests::stranger::lock_in_every_way;
 use tempfile::TempDir;
 
@@ -69,6 +71,11 @@ macro_rules! table {
             #[test]
             fn bad_sector() {
                 run(Kind::$kind, Cell::on_medium, check_bad_sector);
+            }
+
+            #[test]
+            fn bad_sectors_in_a_queue() {
+                run(Kind::$kind, Cell::on_medium, check_bad_sectors_in_a_queue);
             }
         }
     )*};
@@ -478,4 +485,28 @@ fn check_reads(cell: &Cell, store: &Store, path: &Path) -> Survivors {
 fn check_names(error: &Error, path: &Path) {
     assert!(matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline), "{error}");
     assert!(error.path().is_some_and(|named| named.starts_with(path)), "{error}");
+}
+
+/// The file has five pages, and ends within the last one.
+fn check_bad_sectors_in_a_queue(cell: &Cell) {
+    let root = cell.disk.dir().join("root");
+    let options = bare_options().segment_size(MIB).queue_file_size(20_000).key_index(false);
+    let open = || Store::open(&root, options.clone().directory(cell.healthy())).unwrap();
+    let store = open();
+    append(&store, 0..3300);
+    store.close().unwrap();
+    drop(store);
+    let path = root.join(format!("consumequeue/{TOPIC}/0/{:020}", 0));
+    let before = fs::read(&path).unwrap();
+    for page in [0, 2, 4] {
+        cell.disk.spoil_sector(cell.medium.as_ref().unwrap(), &before[page * 4096..][..100]);
+    }
+    assert!(fs::read(&path).is_err());
+    let store = open();
+    assert_eq!(store.scrub().unwrap().index_damage, None);
+    check(&store, 0..3300);
+    store.close().unwrap();
+    drop(store);
+    cell.disk.mount_again();
+    assert!(fs::read(&path).unwrap() == before);
 }

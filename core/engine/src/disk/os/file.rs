@@ -249,7 +249,9 @@ impl File for OsFile {
         self.check(from, Some(self.len))?;
         // First, because some of the blocks may be free after a failure.
         self.is_allocated.store(false, Ordering::Relaxed);
-        if let Err(error) = system::free_blocks(&self.file, from, self.len)
+        // Otherwise the system would read the last block, and zero only a part of it.
+        let end = self.len.next_multiple_of(PAGE_BYTES);
+        if let Err(error) = system::free_blocks(&self.file, from, end)
             && !calls::is_unsupported(&error)
         {
             return Err(self.io_error("free file blocks", error).with_offset(from));

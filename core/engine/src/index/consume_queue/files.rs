@@ -609,7 +609,14 @@ impl EntryFiles {
         let Some(segment) = segment else { return Ok(false) };
         let file = segment.file()?;
         segment.close_file();
-        let written = file.write_at(at - segment.base(), entries);
+        let at = at - segment.base();
+        let mut written = file.write_at(at, entries);
+        let last_page = segment.len_bytes() / PAGE_BYTES * PAGE_BYTES;
+        let has_last_page = at <= last_page && at + entries.len() as u64 == segment.len_bytes();
+        if has_last_page && written.as_ref().is_err_and(is_device_error) {
+            // No write can cover the block in which the file ends.
+            written = file.release_from(last_page).and_then(|()| file.write_at(at, entries));
+        }
         self.clear_cache();
         written.and_then(|()| file.sync()).map(|()| true)
     }

@@ -316,7 +316,7 @@ impl Queues {
 
     /// Drops the error of a file that has become inaccessible, so that one queue does not stop the
     /// checkpoints and the cleaning of all others.
-    pub(super) fn isolate_inaccessible(&self, outcome: Result<()>) -> Result<()> {
+    pub(crate) fn isolate_inaccessible(&self, outcome: Result<()>) -> Result<()> {
         match outcome {
             Err(error) if is_inaccessible(&error) => {
                 if !self.has_lost_file.swap(true, Ordering::AcqRel) {

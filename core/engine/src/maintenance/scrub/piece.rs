@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use crate::base::offsets::Position;
-use crate::disk::is_device_error;
+use crate::disk::{PAGE_BYTES, is_device_error};
 use crate::engine::Engine;
 use crate::engine::damage::is_bad_sector_of_index;
 use crate::engine::entries::{correct_entry, name_of, repair_entry};
 use crate::error::Result;
-use crate::index::consume_queue::IndexEntry;
+use crate::index::consume_queue::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::index::key_index::{audit_keys, hash_record};
 use crate::log::{Effort, EntryName, examine_with};
 use crate::record::MessageView;
@@ -40,7 +40,7 @@ impl Piece {
             hash_record(view, &mut hashes);
             keys.extend(hashes.drain(..).map(|hash| (view.position(), hash)));
             // Each read of a bad sector can take seconds.
-            if unreadable.iter().any(|bad| bad.queue == view.queue() && bad.topic == view.topic()) {
+            if unreadable.iter().any(|bad| may_share_page(bad, view)) {
                 return;
             }
             match correct_entry(engine, view) {
@@ -81,4 +81,10 @@ impl Piece {
         }
         Ok(self)
     }
+}
+
+/// Returns true if the entry of a later record may be in the same page as the one at `name`.
+fn may_share_page(name: &EntryName, view: &MessageView<'_>) -> bool {
+    (name.queue, name.topic.as_str()) == (view.queue(), view.topic())
+        && view.queue_offset().get().abs_diff(name.offset) <= PAGE_BYTES / INDEX_ENTRY_BYTES
 }

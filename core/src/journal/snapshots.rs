@@ -22,7 +22,7 @@ use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::maintenance::loss::offline_positions;
 
 use crate::journal::content::Content;
-use crate::journal::deletions::{DELETED, FORGOTTEN};
+use crate::journal::deletions::{DELETED, Deletions, FORGOTTEN};
 use crate::journal::map::{IDS, Journal};
 use crate::journal::records::{SNAPSHOT, keeps_snapshots};
 use crate::journal::values::number_at;
@@ -89,6 +89,10 @@ impl Snapshots {
     fn publish_changes(&self) {
         let engine = &self.journal.engine;
         self.attempt(|| {
+            if self.journal.with(|state| Ok(state.lacks_deletions))? && !self.journal.is_followed()
+            {
+                self.journal.with(|state| state.merge_deletions(engine, Deletions::new()))?;
+            }
             if engine.unlogged().is_set()
                 && self.may_append()
                 && self.journal.with(|state| Ok(is_worth_publishing(engine, &state.content)))?

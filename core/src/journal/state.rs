@@ -60,6 +60,8 @@ pub(super) struct State {
     pub needs_flush: bool,
     /// Another store has changed the deleted topics, and the engine does not know yet.
     pub has_new_deletions: bool,
+    /// The engine has deletions for which the map has had no file.
+    pub lacks_deletions: bool,
     pub unpublished: Unpublished,
     /// The number of the active segment at the last [`State::save_after_roll`].
     saved_segment: u64,
@@ -342,10 +344,16 @@ impl State {
         let mut changes = changes_between(&saved, &engine.queues().deletions());
         self.needs_flush |= !changes.is_empty();
         match self.write(engine, &mut changes, true) {
-            // There is no room for a new file. The next open adds what the engine has saved.
-            Err(error) if error.kind() == ErrorKind::Full && saved.is_empty() => Ok(()),
-            outcome => outcome,
+            // There is no room for a new file. A later call adds what the engine has saved.
+            Err(error) if error.kind() == ErrorKind::Full && saved.is_empty() => {
+                self.lacks_deletions = true;
+            }
+            outcome => {
+                outcome?;
+                self.lacks_deletions = false;
+            }
         }
+        Ok(())
     }
 
     /// Removes the deletions of the queues that are being forgotten, from the map and then from the

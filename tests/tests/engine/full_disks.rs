@@ -286,3 +286,29 @@ fn a_change_that_finds_no_room_for_the_first_journal_does_not_stop_an_opening() 
         machine.open(options()).close().unwrap();
     }
 }
+
+#[test]
+fn a_deletion_without_a_journal_reaches_the_log_once_the_root_has_room() {
+    for cleans in [false, true] {
+        let machine = Machine::default();
+        let store = machine.open(options());
+        append(&store, 0..3);
+        store.run(Task::Checkpoint).unwrap();
+        let root = Path::new(ROOT);
+        machine.mem.set_capacity(root, machine.mem.space(root).unwrap().used + (64 << 10));
+        store.delete_topic(TOPIC, false).unwrap();
+        assert_eq!(machine.mem.stat(&root.join(".spanlog/journal")).unwrap(), None);
+        machine.mem.set_capacity(root, 1 << 30);
+        store.run(Task::Probe).unwrap();
+        if cleans {
+            store.clean(None).unwrap();
+            store.flush().unwrap();
+        } else {
+            store.close().unwrap();
+        }
+        let disk = Arc::new(machine.mem.kill());
+        disk.lose(root);
+        let store = open(&disk, options().adopt(true)).unwrap();
+        assert!(store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().is_empty());
+    }
+}

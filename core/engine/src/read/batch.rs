@@ -389,7 +389,7 @@ impl<'a> Stored<'a> {
         view.map_err(|damage| self.corrupt(&damage))
     }
 
-    /// Decodes the message and verifies all its checksums.
+    /// Decodes the message and verifies the checksum of its record, or else that of its body.
     ///
     /// # Errors
     /// `Corrupt` if the record is malformed, has a wrong checksum or is in the wrong queue. The

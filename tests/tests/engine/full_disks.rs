@@ -289,6 +289,7 @@ fn a_change_that_finds_no_room_for_the_first_journal_does_not_stop_an_opening() 
 
 #[test]
 fn a_deletion_without_a_journal_reaches_the_log_once_the_root_has_room() {
+    let options = || options().segment_size(1 << 16);
     for cleans in [false, true] {
         let machine = Machine::default();
         let store = machine.open(options());

@@ -28,7 +28,7 @@ fn count(store: &Store, topic: &str) -> u64 {
         assert!(!batch.is_empty(), "no message at {next}");
         for stored in batch.iter() {
             assert_eq!(stored.decode_verified().unwrap().queue_offset(), next);
-            next = next + 1;
+            next += 1;
         }
     }
     bounds.max - bounds.min

@@ -302,7 +302,8 @@ fn a_deletion_without_a_journal_reaches_the_log_once_the_root_has_room() {
         machine.mem.set_capacity(root, 1 << 30);
         store.run(Task::Probe).unwrap();
         if cleans {
-            store.clean(None).unwrap();
+            machine.clock.advance(60_000);
+            store.run(Task::Clean).unwrap();
             store.flush().unwrap();
         } else {
             store.close().unwrap();
@@ -310,6 +311,7 @@ fn a_deletion_without_a_journal_reaches_the_log_once_the_root_has_room() {
         let disk = Arc::new(machine.mem.kill());
         disk.lose(root);
         let store = open(&disk, options().adopt(true)).unwrap();
-        assert!(store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().is_empty());
+        let bounds = store.bounds(TOPIC, 0).unwrap().unwrap();
+        assert_eq!((bounds.min.get(), bounds.max.get()), (1, 1), "{cleans}");
     }
 }

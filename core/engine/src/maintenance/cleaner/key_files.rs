@@ -420,7 +420,9 @@ pub(crate) fn remove_key_files(engine: &Engine, directory: &Directory) {
     if directory.role != Role::ReadOnly
         && let Err(error) = remove_all_but(engine, directory, BTreeSet::new())
     {
-        log::warn!("the removed directory may keep files of the key index: {error}");
+        // Nobody expects a missing disk to be emptied.
+        let level = if directory.is_missing() { log::Level::Debug } else { log::Level::Warn };
+        log::log!(level, "the removed directory may keep files of the key index: {error}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::mem;
+use std::sync::Arc;
 
 use spanlog_engine::base::bytes::read_i64;
 use spanlog_engine::base::offsets::Position;
@@ -28,10 +29,10 @@ const MAX_NUMBER_STEP: i64 = 1 << 40;
 /// A log that ends after every frame.
 pub(super) const ENDLESS: Moment = Moment { position: Position::new(u64::MAX), next: u64::MAX };
 
-/// The map of the journal.
+/// The map of the journal. A clone shares the values until either of them changes.
 #[derive(Clone, Debug, Default)]
 pub struct Content {
-    values: Values,
+    values: Arc<Values>,
     /// Length of all entries in a frame.
     bytes: usize,
     /// The keys whose last change the log lacks. With `EVERYTHING`, it needs the whole map.
@@ -166,7 +167,7 @@ impl Content {
     }
 
     pub(super) fn into_values(self) -> Values {
-        self.values
+        Arc::unwrap_or_clone(self.values)
     }
 
     /// Returns the length of all entries in a frame.
@@ -188,14 +189,14 @@ impl Content {
     /// Applies a change that the log has. It gets the old value, so applying it again undoes it.
     pub(super) fn apply(&mut self, (key, value): &mut Change) {
         if key == EVERYTHING {
-            self.values = Values::default();
+            self.values = Arc::default();
             self.bytes = 0;
             return;
         }
         if let Some(new) = value {
             self.bytes += change_bytes(key, new);
         }
-        *value = self.values.set(key, value.take());
+        *value = Arc::make_mut(&mut self.values).set(key, value.take());
         if let Some(old) = value {
             self.bytes -= change_bytes(key, old);
         }

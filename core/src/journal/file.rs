@@ -202,6 +202,21 @@ impl JournalFile {
         self.file.is_some() && self.sizing.has_room(self.half_bytes(), image_bytes)
     }
 
+    /// Returns true if a frame of this length needs a new half, and fits there after `content`.
+    #[inline]
+    pub fn fits_after_new_half(&self, frame_bytes: usize, content: &Content) -> bool {
+        if !self.is_stale && self.end + frame_bytes as u64 <= self.limit {
+            return false;
+        }
+        let image_bytes = content.image_bytes();
+        image_bytes + frame_bytes <= self.frames_end(image_bytes)
+    }
+
+    /// Returns the offset at which frames have to end in a half that begins with such an image.
+    fn frames_end(&self, image_bytes: usize) -> usize {
+        self.sizing.used_part(self.half_bytes(), image_bytes).saturating_sub(2 * SEAL_BYTES)
+    }
+
     /// Appends changes to the current half, of which the log has the first `logged`. Returns false
     /// if a new half is needed instead.
     pub fn append(&mut self, moment: Moment, changes: &[Change], logged: usize) -> Result<bool> {
@@ -470,8 +485,7 @@ impl JournalFile {
         self.has_tried_map = false;
         self.start = image.start;
         self.end = image.end;
-        let used = self.sizing.used_part(self.half_bytes(), (image.end - image.start) as usize);
-        self.limit = image.start + used.saturating_sub(2 * SEAL_BYTES) as u64;
+        self.limit = image.start + self.frames_end((image.end - image.start) as usize) as u64;
         self.sealed = None;
         self.durable = image.start;
         self.confirmed = image.start;

@@ -25,6 +25,7 @@ use spanlog_engine::options::{Options as EngineOptions, Origin};
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::{Deletions, FORGOTTEN_BEFORE, SLAVE_END, forgetting_time};
+use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, Moment, change_bytes};
 use crate::journal::policy::{
     POLICY, apply_policy, encode_options, encode_policy, has_group_options,
@@ -49,10 +50,6 @@ pub const IDS: &str = "$ids/";
 /// Maximum total length of the entries up to which the table may grow.
 const MAX_BYTES: usize = 256 << 20;
 
-/// If a group has more records, the file notes at once that it reflects them. Recovery would
-/// otherwise read the group, which takes several times its length in memory.
-const MAX_REPLAYED_PARTS: u64 = 4;
-
 /// The journal of an open store. Thread-safe.
 pub struct Journal {
     pub(super) engine: Arc<Engine>,
@@ -66,11 +63,13 @@ pub struct Journal {
     is_changing_policy: AtomicBool,
     /// The map cannot be used, or it or the file on the disk has the entry
     /// [`records::INCOMPLETE`](crate::journal::records::INCOMPLETE). Only kept in a node.
-    is_incomplete: AtomicBool,
+    pub(super) is_incomplete: AtomicBool,
     /// The store copies a RocketMQ master, which has no changes to send.
     has_master: bool,
+    /// Held while a value changes or the file is used: see `exclusive.rs`.
+    pub(super) changing: Mutex<()>,
     /// The state, or the reason why the journal cannot be used.
-    state: Mutex<Result<State>>,
+    pub(super) state: Mutex<Result<State>>,
     /// Held during a flush.
     flushing: Mutex<()>,
     /// The entry with the group's options that was last put into force. Held while they change.
@@ -106,6 +105,7 @@ impl Journal {
             is_incomplete: AtomicBool::new(true),
             may_be_damaged: AtomicBool::new(true),
             has_master: options.master.is_some(),
+            changing: Mutex::default(),
             state: Mutex::new(Err(error)),
             flushing: Mutex::default(),
             policy: Mutex::default(),
@@ -118,6 +118,7 @@ impl Journal {
     }
 
     pub(super) fn set_state(&self, state: State) {
+        let _exclusive = self.exclusive();
         let mut guard = self.state.lock();
         let is_node = self.engine.log().acks().are_required();
         self.is_incomplete.store(is_node && state.is_incomplete(), Ordering::Relaxed);
@@ -128,6 +129,7 @@ impl Journal {
 
     /// Lets changes fail instead of waiting for a frozen root, if the store has another disk now.
     pub fn bound_calls(&self) {
+        let _exclusive = self.exclusive();
         if let Ok(State { file: Some(file), .. }) = self.state.lock().as_mut() {
             file.bound_calls(self.engine.directories());
         }
@@ -135,18 +137,7 @@ impl Journal {
 
     /// Calls `change` with the state, and tells the engine whether the log lacks changes then.
     pub(super) fn with<T>(&self, change: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
-        let mut guard = self.state.lock();
-        let state = guard.as_mut().map_err(|error| error.duplicate())?;
-        let outcome = change(state);
-        self.engine.unlogged().set(state.content.has_unlogged());
-        if self.engine.log().acks().are_required() {
-            if state.is_incomplete() {
-                self.is_incomplete.store(true, Ordering::Relaxed);
-            } else if self.is_incomplete() {
-                state.needs_flush = true;
-            }
-        }
-        outcome
+        self.exclusive().with(change)
     }
 
     /// Returns true if the map lacks changes whose records were deleted or are corrupt, or would
@@ -161,6 +152,12 @@ impl Journal {
     /// # Errors
     /// `Corrupt`, `Version` or `Io` if the journal cannot be read; `Closed`.
     pub fn read<T>(&self, visit: impl FnOnce(&Values) -> T) -> Result<T> {
+        if !self.engine.options().read_only && !self.engine.log().status().is(LogState::Following) {
+            // This does not wait for the file, because an append may need it.
+            let guard = self.state.lock();
+            let state = guard.as_ref().map_err(|error| error.duplicate())?;
+            return Ok(visit(state.content.values()));
+        }
         self.with(|state| {
             self.refresh(state)?;
             Ok(visit(state.content.values()))
@@ -290,10 +287,7 @@ impl Journal {
     /// # Errors
     /// `NotLeader`, `Closed`, or any error of the disk. The values have not changed then.
     pub fn write(&self, changes: &mut [Change]) -> Result<()> {
-        self.with(|state| {
-            self.check_leading()?;
-            state.write(&self.engine, changes, true)
-        })
+        self.exclusive().write(changes, true)
     }
 
     /// Like [`Journal::write`], for the changes that `change` derives from the current values.
@@ -305,9 +299,10 @@ impl Journal {
     pub fn update(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
         self.engine.check_writable()?;
         self.engine.log().acks().wait_for_followers()?;
-        self.with(|state| {
+        let exclusive = self.exclusive();
+        let (mut changes, has_room) = exclusive.with(|state| {
             self.check_leading()?;
-            let mut changes = change(state.content.values())?;
+            let changes = change(state.content.values())?;
             let before = state.content.bytes();
             let after = bytes_after(&state.content, &changes);
             if after > MAX_BYTES.max(before) {
@@ -320,25 +315,28 @@ impl Journal {
             if !has_room {
                 state.charge(&self.engine, image_bytes)?;
             }
-            state.write(&self.engine, &mut changes, has_room)
-        })
+            Ok((changes, has_room))
+        })?;
+        exclusive.write(&mut changes, has_room)
     }
 
     /// Like [`Journal::write`], for changes that a deletion needs. They may use all room except
     /// that of [`Claim::Jobs`].
     pub fn write_for_cleaning(&self, changes: &mut [Change]) -> Result<()> {
-        self.with(|state| {
+        let exclusive = self.exclusive();
+        let has_room = exclusive.with(|state| {
             self.check_leading()?;
             let before = state.content.bytes();
             let after = bytes_after(&state.content, changes);
             let image_bytes = state.content.least_image_bytes() - before + after;
             let file = state.file();
-            let has_room = after <= before
-                || file.sizing.has_room_for_cleaning(file.half_bytes(), image_bytes);
-            let outcome = state.write(&self.engine, changes, has_room);
-            if has_room || !outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full) {
-                return outcome;
-            }
+            Ok(after <= before || file.sizing.has_room_for_cleaning(file.half_bytes(), image_bytes))
+        })?;
+        let outcome = exclusive.write(changes, has_room);
+        if has_room || !outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full) {
+            return outcome;
+        }
+        exclusive.with(|state| {
             // The disk may have space for a file without room for later deletions.
             let claims = state.file().sizing.claims;
             state.file().sizing.claims[Claim::Ids as usize] = 0;
@@ -387,6 +385,7 @@ impl Journal {
 
     /// Returns the bytes that are reserved for a claim.
     pub fn reserved(&self, claim: Claim) -> usize {
+        let _exclusive = self.exclusive();
         let state = self.state.lock();
         let file = state.as_ref().ok().and_then(|state| state.file.as_ref());
         file.map_or(0, |file| file.sizing.claims[claim as usize])
@@ -489,15 +488,24 @@ impl Journal {
 
     fn try_flush_file(&self) -> Result<Position> {
         let engine = &self.engine;
-        let mut was_incomplete = false;
-        let (position, unflushed) = self.with(|state| {
-            was_incomplete = state.is_incomplete();
+        let exclusive = self.exclusive();
+        let (position, was_incomplete, is_stale) = exclusive.with(|state| {
             state.needs_flush = false;
-            let position = state.content.moment.position;
-            let Some((file, content)) = state.file_and_map() else { return Ok((position, None)) };
-            let unflushed = file.begin_flush(content, &|end| try_flush_log(engine, end))?;
-            Ok((position, unflushed))
+            let is_stale = state.file.as_ref().is_some_and(JournalFile::is_stale);
+            Ok((state.content.moment.position, state.is_incomplete(), is_stale))
         })?;
+        let begin = |file: &mut JournalFile, content: &Content| {
+            file.begin_flush(content, &|end| try_flush_log(engine, end))
+        };
+        let unflushed = if is_stale {
+            exclusive.with_file(begin)?
+        } else {
+            exclusive.with(|state| match state.file_and_map() {
+                Some((file, content)) => begin(file, content),
+                None => Ok(None),
+            })?
+        };
+        drop(exclusive);
         if let Some((file, written)) = unflushed {
             let outcome = file.sync();
             self.with(|state| state.file().end_flush(written, outcome))?;
@@ -547,18 +555,15 @@ impl Journal {
         let sizing = self.with(|state| Ok(state.file().sizing))?;
         let disk = self.with(|state| Ok(state.file().disk()))?;
         let mut successor = Successor::create(disk.as_ref(), engine.root(), half_bytes)?;
-        let begun = self.with(|state| {
-            let Some((file, content)) = state.file_and_map() else { return Ok(None) };
+        let begun = self.exclusive().with_file(|file, content| {
             Ok(file.begin_successor(&mut successor, content)?.then_some(content.moment.position))
         })?;
         let Some(position) = begun else { return Ok(()) };
         successor.finish(engine.disk().limits(), sizing)?;
         // There will be no older half to which recovery could return.
         flush_log(engine, position)?;
-        let has_switched = self.with(|state| {
-            let Some((file, content)) = state.file_and_map() else { return Ok(false) };
-            file.switch_to(&successor, content)
-        })?;
+        let has_switched =
+            self.exclusive().with_file(|file, content| file.switch_to(&successor, content))?;
         if has_switched {
             engine.notifiers().probe.notify_always();
             // The map may have shrunk further meanwhile.
@@ -853,6 +858,7 @@ impl Journal {
     /// Any error of the disk. The journal is closed nevertheless.
     pub fn close(&self) -> Result<()> {
         let _one_at_a_time = self.flushing.lock();
+        let _exclusive = self.exclusive();
         let mut guard = self.state.lock();
         let closed = Error::new(ErrorKind::Closed, "the store was closed");
         let state = std::mem::replace(&mut *guard, Err(closed));
@@ -886,7 +892,14 @@ fn bytes_after(content: &Content, changes: &[Change]) -> usize {
 
 impl Changes for Journal {
     fn log(&self, purpose: Purpose) -> Result<()> {
+        let mut _exclusive = None;
         let mut guard = self.state.lock();
+        if guard.as_ref().is_ok_and(|state| state.content.is_all_unlogged()) {
+            // The mark of a snapshot is a value.
+            drop(guard);
+            _exclusive = Some(self.exclusive());
+            guard = self.state.lock();
+        }
         if let Ok(state) = guard.as_mut()
             && state.content.has_unlogged()
         {
@@ -894,13 +907,10 @@ impl Changes for Journal {
                 state.mark_snapshot(&self.engine);
             }
             let next = state.outgoing.write(&self.engine, &state.content, purpose)?;
-            let parts = next.saturating_sub(state.content.moment.next);
+            let first = state.content.moment.next;
             state.content.set_logged(next);
             state.incoming = Incoming::at(next);
-            state.file().set_changed();
-            if parts > MAX_REPLAYED_PARTS {
-                state.save_next();
-            }
+            state.note_logged(first);
         }
         self.engine.unlogged().set(false);
         Ok(())

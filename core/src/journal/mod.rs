@@ -12,18 +12,20 @@
 //! So a change needs no room in the log, and the file has the map, which lets retention delete
 //! the copies. `format` has the bytes, `content` the map in memory, `file` and `records` the two
 //! places in which it is saved. `state` keeps these in agreement, and `Journal` locks it.
+//! `exclusive` releases that lock while the whole map is written.
 //! `sizing` decides how long the file is. `image` writes it and `source` reads it in parts.
 //! `notices` tell followers which deleted topics to forget. A `seal` tells corruption from a torn
 //! end, and `remains` are the frames after it.
 //!
 //! # Lock order
 //!
-//! `Journal::flushing`, then `Journal::state`, then the locks of the engine. Every append may take
-//! `Journal::state`, so it comes after the locks of all other features. `Journal::policy`,
-//! `Journal::expiring` or `Snapshots::last` comes before all of these.
+//! `Journal::flushing`, `Journal::changing`, `Journal::state`, then the locks of the engine. An
+//! append may take the last two, so they come after the locks of all other features.
+//! `Journal::policy`, `Journal::expiring` or `Snapshots::last` comes before all of these.
 
 mod content;
 mod deletions;
+mod exclusive;
 mod file;
 mod format;
 mod image;

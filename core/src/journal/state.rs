@@ -21,7 +21,7 @@ use crate::journal::deletions::{
     save_deletions,
 };
 use crate::journal::file::JournalFile;
-use crate::journal::format::{Change, EVERYTHING, Moment};
+use crate::journal::format::{Change, EVERYTHING, FRAME_HEADER_BYTES, Moment, change_bytes};
 use crate::journal::reading::{Seen, load_with};
 use crate::journal::records::{
     DAMAGED, INCOMPLETE, Incoming, Outgoing, SNAPSHOT, gap, keeps_snapshots, next_offset,
@@ -30,6 +30,10 @@ use crate::journal::remains::Remains;
 use crate::journal::topics::{
     EXPIRED, Unpublished, decode_expirations, expiration, fit_expirations,
 };
+
+/// If a group has more records, the file notes at once that it reflects them. Recovery would
+/// otherwise read the group, which takes several times its length in memory.
+const MAX_REPLAYED_PARTS: u64 = 4;
 
 /// Returns the path of the journal in the store at `root`.
 pub fn journal_path(root: &Path) -> PathBuf {
@@ -52,7 +56,8 @@ pub(super) struct State {
     /// The map before the first changes that are offline, if `content` has later ones. The file
     /// gets this one, so that the offline changes are applied in their order when they return.
     pub before_gap: Option<Content>,
-    /// `None` in a store opened read-only.
+    /// `None` in a store opened read-only. An append may also find that the file was taken out, to
+    /// write the whole map.
     pub file: Option<JournalFile>,
     pub outgoing: Outgoing,
     pub incoming: Incoming,
@@ -223,6 +228,27 @@ impl State {
             engine.notifiers().flush.notify_always();
         }
         Ok(())
+    }
+
+    /// Returns true if the changes need a new half, and fit there after the map as it is.
+    #[inline]
+    pub fn fits_after_new_half(&self, changes: &[Change]) -> bool {
+        let Some(file) = self.file.as_ref().filter(|_| !changes.is_empty()) else { return false };
+        let mut frame_bytes = FRAME_HEADER_BYTES;
+        for (key, value) in changes {
+            frame_bytes += change_bytes(key, value.as_deref().unwrap_or_default());
+        }
+        file.fits_after_new_half(frame_bytes, &self.content)
+    }
+
+    /// Tells the file that the log has got the records of changes from the offset `first` on.
+    #[inline]
+    pub fn note_logged(&mut self, first: u64) {
+        let Some(file) = &mut self.file else { return };
+        file.set_changed();
+        if self.content.moment.next.saturating_sub(first) > MAX_REPLAYED_PARTS {
+            self.save_next();
+        }
     }
 
     /// Returns true if the map should get a file of another length.

@@ -147,6 +147,9 @@ const INVENTED_TOPICS: [&str; 8] =
 /// The time in which a store finds out that a disk hangs, and gives up its calls.
 const MAX_STALL_MS: i64 = 2000;
 
+/// The same for the root, which gets more time.
+const MAX_ROOT_STALL_MS: i64 = 5000;
+
 /// Adds random messages for one queue to the model, and passes them to `call` in a random process.
 /// `stored` is their state after the call.
 fn send<T>(
@@ -361,11 +364,16 @@ fn check_last_message(world: &World, process: usize) -> Checked {
     let Some(sent) = last.filter(|sent| !sent.is_abandoned) else { return Ok(()) };
     let Some(place) = sent.place(world.model.start) else { return Ok(()) };
     let (topic, queue) = world.model.queues[sent.queue];
+    let is_root_frozen = world.has_many_disks && world.scheduler.is_frozen(&world.root);
+    let waited_ms = world.scheduler.waited_ms();
     if let Ok(bounds) = store.bounds(topic, queue) {
         let has_it = bounds.is_some_and(|bounds| place.offset < bounds.max.get());
         ensure!(Answers, has_it, "{topic}/{queue} has {bounds:?}, without {place:?}");
     }
     let status = store.read(topic, queue, QueueOffset::new(place.offset), LIMITS)?.status();
+    let waited_ms = world.scheduler.waited_ms() - waited_ms;
+    let is_in_time = waited_ms <= MAX_ROOT_STALL_MS || !is_root_frozen;
+    ensure!(FailingDisk, is_in_time, "a read waited {waited_ms} ms for the frozen root");
     let is_past_end =
         matches!(status, ReadStatus::Empty | ReadStatus::AtEnd | ReadStatus::TooLarge);
     ensure!(Answers, !is_past_end, "{topic}/{queue} is {status:?} at {place:?}");

@@ -28,6 +28,7 @@ mod healing;
 mod health;
 mod ids;
 mod journal_damage;
+mod journal_rewrites;
 mod journal_size;
 mod known_faults;
 mod large_stores;

@@ -1,14 +1,16 @@
 //! A running store whose root fails or hangs says so, and acknowledges nothing that it cannot keep.
 
-use std::sync::Arc;
+use std::path::Path;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::state::StateUpdate;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::machine::Machine;
-use spanlog_tests::scheduler::{Delay, Scheduler};
+use spanlog_tests::scheduler::{Delay, Scheduler, before_each_call};
 use spanlog_tests::small_store::{ROOT, TOPIC, append, check, open, options};
 
 fn workers(store: &Store) -> Cursor {
@@ -152,6 +154,59 @@ fn appends_that_are_far_ahead_of_the_index_continue_beside_a_frozen_root() {
     });
     store.wait_indexed().unwrap();
     assert_eq!(store.bounds(TOPIC, 0).unwrap().unwrap().max.get(), 4000);
+}
+
+/// So many entries do not stay in memory otherwise, and the keys are added at once.
+#[test]
+fn new_messages_are_found_beside_a_frozen_root() {
+    for earlier in [0, 4000] {
+        let machine = Machine::default();
+        let scheduler = machine.schedule();
+        let store = machine.open(options().segment_size(4 << 20).queue_file_size(200_000));
+        let stream = |count| {
+            for _ in 0..count {
+                store.append(&Message::new(TOPIC, 0, b"")).unwrap();
+            }
+        };
+        stream(earlier);
+        store.wait_indexed().unwrap();
+        store.wait_keys_indexed().unwrap();
+        let once = Message::new(TOPIC, 0, b"last").id("order");
+        while_frozen(&machine, &scheduler, || {
+            stream(4000);
+            let offset = store.append(&once).unwrap().queue_offset;
+            store.run(Task::Index).unwrap();
+            store.wait_indexed().unwrap();
+            assert_eq!(store.read(TOPIC, 0, offset, ReadLimits::new()).unwrap().len(), 1);
+            assert_eq!(store.append(&once).unwrap().queue_offset, offset);
+            assert_eq!(store.wait_keys_indexed().unwrap_err().kind(), ErrorKind::Offline);
+        });
+        store.wait_keys_indexed().unwrap();
+        store.close().unwrap();
+        let store = machine.open(options().segment_size(4 << 20).queue_file_size(200_000));
+        assert!(!store.recovery().rebuilt_queues);
+        assert_eq!(store.append(&once).unwrap().queue_offset.get(), earlier + 4000);
+    }
+}
+
+/// A call for the file of a queue would wait with a lock that its readers need.
+#[test]
+fn a_checkpoint_waits_for_a_frozen_root_before_it_writes_a_queue() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(options());
+    append(&store, 0..3);
+    store.run(Task::Index).unwrap();
+    scheduler.set_delay(Some(Delay::Frozen(ROOT.into())));
+    let (sender, calls) = mpsc::channel();
+    let hook = move |path: &Path| {
+        if path.starts_with(Path::new(ROOT).join("consumequeue")) {
+            sender.send(scheduler.is_frozen(path)).unwrap();
+        }
+    };
+    before_each_call(hook, || store.run(Task::Checkpoint).unwrap());
+    let were_frozen: Vec<_> = calls.try_iter().collect();
+    assert!(!were_frozen.is_empty() && !were_frozen.contains(&true), "{were_frozen:?}");
 }
 
 /// The write happens at the thaw, and recovery applies the later record of the log on top of it.

@@ -38,6 +38,13 @@ impl BoundedRoot {
         root.call(root.freeze_check())
     }
 
+    /// Waits while the root is frozen. For work that would otherwise wait with a lock of others.
+    pub(crate) fn wait_for_thaw(directories: &Arc<Directories>) {
+        if let Some(root) = Self::of(directories) {
+            drop(root.freeze_check()());
+        }
+    }
+
     /// Returns such a view of a file of the root.
     #[must_use]
     pub fn file(&self, file: Arc<dyn File>) -> Arc<dyn File> {

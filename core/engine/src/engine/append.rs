@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::hash::java_hash;
 use crate::base::offsets::{Position, QueueOffset};
-use crate::directory::BoundedRoot;
 use crate::engine::Engine;
 use crate::engine::background::{PREPARE_STEP_BYTES, limit_new_queues};
 use crate::engine::ceilings::raise_ceiling;
@@ -406,13 +405,13 @@ fn set_delivery_times(engine: &Engine, draft: &mut Draft) {
 }
 
 /// Publishes records that are too far ahead of the index step. It would have to read them from
-/// their disk, so a store that can outlive that disk catches up first, unless its root is frozen.
+/// their disk, so a store that can outlive that disk catches up first.
 #[cold]
 fn publish_excess(engine: &Engine, appender: Appender<'_>, draft: &Draft) {
     let is_added = engine.directories.drives().has_several()
         && engine.indexer.pending.add_excess(&draft.records, &draft.hashes);
     appender.publish();
-    if is_added && BoundedRoot::check(&engine.directories).is_ok() {
+    if is_added {
         engine.index_if_possible();
     }
 }

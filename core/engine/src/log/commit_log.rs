@@ -24,7 +24,7 @@ use crate::log::{Acks, DamageList, Lineage, LogState, Status, WatermarksFile, Wr
 #[derive(Debug)]
 pub struct Log {
     /// The directories in which the segments are created.
-    pub(super) directories: Arc<Directories>,
+    pub(crate) directories: Arc<Directories>,
     /// `Following` begins and ends, and `Closed` begins, with the append lock held.
     pub(crate) status: Arc<Status>,
     /// The segments, oldest first. Readers use a [`Log::snapshot`].

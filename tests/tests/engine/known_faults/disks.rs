@@ -102,17 +102,18 @@ fn appends_continue_after_a_kill_without_the_active_directory_and_the_ceilings()
 
 /// The call may succeed or fail, but it must not wait until the disk is thawed.
 #[test]
-fn a_frozen_root_holds_up_no_indexing() {
+fn a_frozen_root_holds_up_no_cleaning() {
     let machine = Machine::default();
     let scheduler = machine.schedule();
     let store = machine.open(options());
-    append(&store, 0..3);
+    append(&store, 0..60);
+    let end = store.watermarks().unwrap().appended;
     scheduler.set_delay(Some(Delay::Frozen(ROOT.into())));
     scheduler.begin_step();
-    drop(store.wait_indexed());
+    drop(store.trim(end));
     let waited_ms = scheduler.waited_ms();
     scheduler.set_delay(None);
-    known_fault("frozen-root-stops-indexing", waited_ms <= PATIENCE_MS);
+    known_fault("frozen-root-holds-up-cleaning", waited_ms <= PATIENCE_MS);
 }
 
 #[test]

@@ -466,7 +466,7 @@ pub fn checkpoint_step(engine: Arc<Engine>) -> Step {
             engine.write_entries(retries);
             entries_ms = Some(now_ms);
         } else if retries {
-            engine.queues.write_failed(engine.entry_limit());
+            engine.write_failed_entries();
         }
         if retries && !engine.queues.has_failures() {
             written = None;
@@ -522,8 +522,7 @@ fn are_entries_due(engine: &Engine, seconds: u64) -> bool {
         return true;
     }
     // Counting visits all changed queues, which an idle store does not need.
-    let is_behind = engine.checkpoints.written.load(Ordering::Acquire) < engine.indexed().get();
-    is_behind && engine.queues.unwritten() as u64 <= allowed
+    engine.has_new_entries() && engine.queues.unwritten() as u64 <= allowed
 }
 
 fn is_checkpoint_due(engine: &Engine, written: Progress, now: Progress) -> bool {

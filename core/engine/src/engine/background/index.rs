@@ -3,11 +3,14 @@
 //! It adds an entry for each new record to its consume queue and notifies waiting readers. Then it
 //! adds the keys to the key index, which may lag behind. A reader that needs later messages runs
 //! the same code in its own thread, through [`Engine::index_to`].
+//!
+//! No write of an index begins while the root is frozen, because readers would wait for its locks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::offsets::Position;
+use crate::directory::BoundedRoot;
 use crate::engine::Engine;
 use crate::engine::background::notify::notify_indexed;
 use crate::engine::background::{Next, Step};
@@ -143,7 +146,8 @@ impl Engine {
     /// Adds the keys of all indexed records to the key index.
     ///
     /// # Errors
-    /// An error of the key index. The remaining keys are added later.
+    /// An error of the key index, or `Offline` if the root is frozen. The remaining keys are added
+    /// later.
     pub fn wait_keys_indexed(&self) -> Result<()> {
         if !self.keys.is_writable() {
             return Ok(());
@@ -220,7 +224,11 @@ fn index_batch(engine: &Engine) -> Result<()> {
         records += chunk.records;
         last = chunk.last.or(last);
     }
-    queues.publish(engine.entry_limit());
+    let limit = engine.entry_limit();
+    let large = queues.make_visible();
+    if !large.is_empty() && BoundedRoot::check(&engine.directories).is_ok() {
+        queues.relieve(&large, limit);
+    }
     if engine.indexed() < reader.start() {
         // These entries belong to segments that were deleted in the meantime.
         queues.raise_min(reader.start())?;

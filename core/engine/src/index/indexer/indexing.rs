@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::directory::{BoundedRoot, FreezeCheck};
 use crate::disk::is_device_error;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry, Queues};
@@ -208,8 +209,8 @@ impl Indexing {
     /// Adds the keys of the records below `indexed`, at most `batches` batches of them.
     ///
     /// # Errors
-    /// An error of the key index or of reading the log. No key is lost, and the call may be
-    /// repeated.
+    /// An error of the key index or of reading the log, or `Offline` if the root is frozen. No key
+    /// is lost, and the call may be repeated.
     pub(crate) fn add_keys(
         &mut self,
         log: &Log,
@@ -220,12 +221,17 @@ impl Indexing {
         // With more keys, system calls would change most blocks of the slots too.
         let are_many = keys.lag(log.start()..indexed) >= keys.shape().dirty_bytes() / 8;
         self.is_adding_keys |= are_many || log.gauge.is_fast();
-        let mut writer = keys.writer().sparing(!self.is_adding_keys);
+        let mut freeze = FreezeCheck::for_root(log.directories.drives());
         for _ in 0..batches {
             let position = keys.indexed().max(log.start());
             if position >= indexed {
                 break;
             }
+            if freeze.selects(0) {
+                BoundedRoot::check(&log.directories)?;
+            }
+            // It writes the header when it is dropped, which has to precede the next check.
+            let mut writer = keys.writer().sparing(!self.is_adding_keys);
             if self.backlog.drain_into(&mut writer, position, indexed)? {
                 continue;
             }

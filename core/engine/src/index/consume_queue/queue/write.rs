@@ -196,6 +196,11 @@ impl Queues {
     /// If the files of a queue cannot be written, its entries are read from memory until a retry
     /// succeeds. Other queues are not affected.
     pub(crate) fn publish(&self, limit: Position) {
+        self.relieve(&self.make_visible(), limit);
+    }
+
+    /// The first part of [`Queues::publish`]. Returns the queues that exceed their shares.
+    pub(crate) fn make_visible(&self) -> Vec<Arc<ConsumeQueue>> {
         // A checkpoint that sees the new end of a queue has to find it in `changed`.
         let mut worklists = self.worklists.lock();
         let Worklists { unpublished, changed, grown, .. } = &mut *worklists;
@@ -215,10 +220,14 @@ impl Queues {
                 large.push(queue);
             }
         }
-        drop(worklists);
+        large
+    }
+
+    /// The second part, which may wait for the disk. The entries stay in memory without it.
+    pub(crate) fn relieve(&self, large: &[Arc<ConsumeQueue>], limit: Position) {
         for queue in large {
             if self.storage.access == Access::Write {
-                self.write_queue(&queue, limit, false);
+                self.write_queue(queue, limit, false);
             } else if let Err(error) = queue.evict_persisted() {
                 log::debug!("index entries stay in memory: {error}");
             }

@@ -11,7 +11,7 @@ use crate::errors::{forked, into_exception};
 
 /// A store or a queue.
 pub trait Storage: Send + Sync {
-    /// Returns true if any call may have to wait while a segment leaves a disk that hangs.
+    /// Returns true if any call may have to wait until a disk that hangs is given up.
     fn may_wait(&self) -> bool;
 }
 

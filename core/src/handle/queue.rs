@@ -372,11 +372,11 @@ impl Queue {
         self.inner.get()?.run()
     }
 
-    /// Returns true if any call may have to wait while a segment leaves a disk that hangs.
+    /// Returns true if any call may have to wait until a disk that hangs is given up.
     #[doc(hidden)]
     #[must_use]
     pub fn may_wait_for_failover(&self) -> bool {
-        self.inner.get().is_ok_and(|local| local.queue.directories.may_leave_disk())
+        self.inner.get().is_ok_and(|local| local.queue.directories.may_time_out())
     }
 
     /// Flushes and closes the queue.

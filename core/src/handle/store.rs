@@ -291,11 +291,11 @@ impl Store {
         !matches!(self.backend(), Ok(Local(store)) if !store.engine.is_group_durable())
     }
 
-    /// Returns true if any call may have to wait while a segment leaves a disk that hangs.
+    /// Returns true if any call may have to wait until a disk that hangs is given up.
     #[doc(hidden)]
     #[must_use]
     pub fn may_wait_for_failover(&self) -> bool {
-        !matches!(self.backend(), Ok(Local(store)) if !store.engine.directories().may_leave_disk())
+        !matches!(self.backend(), Ok(Local(store)) if !store.engine.directories().may_time_out())
     }
 
     /// Closes the store after making everything durable, so that neither spanlog nor RocketMQ needs

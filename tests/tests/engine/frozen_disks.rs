@@ -42,10 +42,12 @@ fn a_fast_stream_makes_one_system_call_in_each_tick_and_leaves_a_frozen_disk() {
 /// Python then releases its interpreter lock.
 #[test]
 fn bindings_know_whether_a_call_may_wait_for_a_failover() {
-    let store = Machine::default().open(bare_options().directory("/d0"));
+    let store = Machine::default().open(bare_options());
     assert!(!store.may_wait_for_failover());
     store.add_directory(&"/d1".into()).unwrap();
     assert!(store.may_wait_for_failover());
+    // It gives up a frozen root.
+    assert!(Machine::default().open(bare_options().directory("/d0")).may_wait_for_failover());
     assert!(Machine::default().open(options()).may_wait_for_failover());
 }
 

@@ -39,17 +39,20 @@ fn recovered_version(image: MemDisk, messages: u32) -> u8 {
     version
 }
 
-/// Pauses the first write of `rewrite`, and checks that `call` returns meanwhile.
-fn beside(disk: &FaultDisk, rewrite: impl FnOnce() + Send, call: impl FnOnce() + Send) {
+/// Pauses the first write of `rewrite`, and returns true if `call` returns meanwhile.
+pub fn returns_beside(
+    disk: &FaultDisk,
+    rewrite: impl FnOnce() + Send,
+    call: impl FnOnce() + Send,
+) -> bool {
     let barrier = disk.pause(Operation::WriteAt);
-    let has_returned = thread::scope(|scope| {
+    thread::scope(|scope| {
         scope.spawn(rewrite);
         barrier.wait();
         let has_returned = spawn_sleeping(scope, call).is_finished();
         barrier.wait();
         has_returned
-    });
-    assert!(has_returned, "the call has waited for the journal");
+    })
 }
 
 /// The third version does not fit into the first half. The append copies an older value of one
@@ -71,7 +74,7 @@ fn an_append_does_not_wait_for_a_new_half() {
         assert_eq!(store.state("small").unwrap().unwrap(), [2]);
         image = Some(mem.kill());
     };
-    beside(&disk, || set_version(&store, 3), call);
+    assert!(returns_beside(&disk, || set_version(&store, 3), call));
     let half = before.len() / 2;
     assert!(journal(&mem)[half..] != before[half..], "the second half was not written");
     assert_eq!(recovered_version(image.unwrap(), 2), 2);
@@ -102,7 +105,7 @@ fn an_append_does_not_wait_for_a_shorter_file() {
     let replace = || {
         store.run(Task::Flush).unwrap();
     };
-    beside(&disk, replace, call);
+    assert!(returns_beside(&disk, replace, call));
     assert!(journal(&mem).len() < before, "the file was not replaced");
     let store = open(&Arc::new(mem.kill()), options()).unwrap();
     assert_eq!(store.state("a").unwrap(), None);

@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 26] = [
+const MENDED_SEEDS: [u64; 29] = [
     320,
     547,
     549,
@@ -45,6 +45,9 @@ const MENDED_SEEDS: [u64; 26] = [
     9_100_835,
     9_300_603,
     9_300_696,
+    1_093_064_394_280,
+    1_093_064_394_496,
+    1_093_064_394_806,
 ];
 
 /// Maximum number of seeds until the checks must detect a silent fault.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use spanlog::config::{DirectoryOptions, OnDamage, Placement, Role};
 use spanlog::embedding::Task;
-use spanlog::read::ReadStatus;
+use spanlog::read::{KeyQuery, ReadStatus};
 use spanlog::{Durability, Error, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 
@@ -231,6 +231,46 @@ fn a_store_on_a_full_copy_on_write_disk_can_be_reopened() {
     append(&store, next).unwrap();
     store.wait_keys_indexed().unwrap();
     check(&store, 0..next + 1);
+}
+
+/// Returns the number of system calls with which this thread has written.
+fn write_calls() -> u64 {
+    let counts = fs::read_to_string("/proc/thread-self/io").unwrap();
+    counts.lines().find_map(|line| line.strip_prefix("syscw: ")).unwrap().parse().unwrap()
+}
+
+/// XFS can share blocks, so a store to the mapping may find the disk full.
+#[test]
+fn many_keys_on_xfs_need_few_system_calls_and_survive_a_full_disk() {
+    const COUNT: u64 = 50_000;
+    let dir = tempfile::tempdir().unwrap();
+    let mount = Mount::image(&dir.path().join("disk"), Kind::Xfs, 300 * MIB);
+    let Some(disk) = mounted("many keys on XFS", mount) else { return };
+    let options = options(&[&dir.path().join("log")]).segment_size(64 * MIB);
+    let store = Store::open(disk.dir().join("store"), options).unwrap();
+    let append = |numbers: std::ops::Range<u64>| {
+        for number in numbers {
+            store.append(&Message::new(TOPIC, 0, b"").keys(&[&number.to_string()])).unwrap();
+        }
+        store.wait_indexed().unwrap();
+    };
+    append(0..COUNT);
+    let before = write_calls();
+    store.wait_keys_indexed().unwrap();
+    let calls = write_calls() - before;
+    assert!(calls < COUNT / 100, "{calls}");
+    store.run(Task::Checkpoint).unwrap();
+
+    append(COUNT..2 * COUNT);
+    let ballast = disk.fill();
+    store.wait_keys_indexed().unwrap_err();
+    fs::remove_file(ballast).unwrap();
+    disk.wait_for_space(16 * MIB);
+    store.wait_keys_indexed().unwrap();
+    for number in (0..2 * COUNT).step_by(97) {
+        assert_eq!(store.query(TOPIC, &number.to_string(), &KeyQuery::new()).unwrap().len(), 1);
+    }
+    store.close().unwrap();
 }
 
 /// Makes `fallocate` fail with `EINVAL` in this thread, as on some file systems.

@@ -81,8 +81,8 @@ pub struct Directories {
     pub(super) refuses_appends: AtomicBool,
     /// The number of disks that took segments at the last probe.
     pub(super) writing_disks: AtomicUsize,
-    /// Whether segments could leave a disk that hangs at the last probe.
-    pub(super) may_leave_disk: AtomicBool,
+    /// Whether a directory was on another disk than the root at the last probe.
+    pub(super) may_time_out: AtomicBool,
     /// Counts the missing directories that have become readable again.
     pub(crate) returns: AtomicU64,
     /// Measures the files of the store, for its capacity.
@@ -197,7 +197,7 @@ impl Directories {
             refuses_appends: AtomicBool::new(false),
             writing_disks: AtomicUsize::new(0),
             returns: AtomicU64::new(0),
-            may_leave_disk: AtomicBool::new(false),
+            may_time_out: AtomicBool::new(false),
             meter: OnceLock::new(),
         })
     }

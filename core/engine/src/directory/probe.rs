@@ -99,8 +99,8 @@ impl Directories {
         let devices: BTreeSet<_> =
             evaluation.writable.iter().map(|&at| measured[at].device).collect();
         self.writing_disks.store(devices.len(), Ordering::Relaxed);
-        let may_leave = drives.len() > 1 && drives.values().any(|drive| drive.is_separate());
-        self.may_leave_disk.store(may_leave, Ordering::Relaxed);
+        let has_separate_disk = drives.values().any(|drive| drive.is_separate());
+        self.may_time_out.store(has_separate_disk, Ordering::Relaxed);
         self.shortage.update(evaluation.clean, evaluation.force);
         let is_used_up = evaluation.capacity_pressure == Pressure::Refuse;
         let mut refused = evaluation.refused;
@@ -232,11 +232,11 @@ impl Directories {
         self.writing_disks.load(Ordering::Relaxed)
     }
 
-    /// Returns true if a write may find that its disk hangs, and move its segment to another one.
+    /// Returns true if a call may find that a disk hangs, and continue without it after a while.
     #[inline]
     #[must_use]
-    pub fn may_leave_disk(&self) -> bool {
-        self.may_leave_disk.load(Ordering::Relaxed)
+    pub fn may_time_out(&self) -> bool {
+        self.may_time_out.load(Ordering::Relaxed)
     }
 
     /// Makes sure that some directory is ready for a segment. If none is, tests the sick ones at

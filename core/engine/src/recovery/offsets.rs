@@ -90,7 +90,10 @@ impl Survey {
     fn table_needs_files(&self, key: &(String, u32)) -> bool {
         let Some(table) = &self.offset_table else { return false };
         let Some(bounds) = table.queues.get(key) else { return false };
-        bounds.min < bounds.max && table.start < self.first_base()
+        let lacks_last =
+            table.shortfall.as_ref().is_some_and(|one| one.unwritten.contains_key(key));
+        // Files without the last entries do not show where the queue ends.
+        bounds.min < bounds.max && table.start < self.first_base() && !lacks_last
     }
 
     /// Returns true if a rebuild from the log would continue the queue at `end` or later.

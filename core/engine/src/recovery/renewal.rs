@@ -59,7 +59,10 @@ pub fn renew(survey: &Survey, segment: &Arc<Segment>, from: Position) -> Result<
 /// Returns true if a move or a failover of the segment is not complete.
 fn is_leaving(survey: &Survey, segment: &Segment) -> bool {
     let saved = survey.watermarks.as_ref();
+    let has_failed =
+        saved.is_some_and(|saved| saved.has_failed(segment.directory(), segment.base()));
+    // If no directory is missing, the failover has made no copy, which would take precedence.
     is_moving(segment.path())
-        || saved.is_some_and(|saved| saved.has_failed(segment.directory(), segment.base()))
+        || has_failed && !survey.is_complete()
         || survey.snapshot.prefix_at(segment.base()).is_some()
 }

@@ -13,7 +13,7 @@ use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
-    ROOT, TOPIC, append, bare_options, forget_end, open, options, try_append,
+    ROOT, TOPIC, append, bare_options, forget_end, numbers, open, options, try_append,
 };
 
 use super::{abandon, active_directory, trim_all, with_id};
@@ -98,6 +98,27 @@ fn appends_continue_after_a_kill_without_the_active_directory_and_the_ceilings()
     let outcome = try_append(&store, 100);
     known_fault("crash-and-missing-disk-stop-appends", outcome.is_ok());
     assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Offline);
+}
+
+#[test]
+fn a_read_only_file_that_replaces_its_lost_copy_survives_a_power_failure() {
+    let machine = Machine::default();
+    let store = machine.open(bare_options().directory("/d0").directory("/d1"));
+    append(&store, 0..1);
+    store.flush().unwrap();
+    machine.disk.kill_disk(Path::new("/d0"));
+    append(&store, 1..25);
+    store.flush().unwrap();
+    store.set_role("/d0", Role::ReadOnly).unwrap();
+    store.close().unwrap();
+    machine.mem.lose(Path::new("/d1"));
+    let store = open(&machine.mem, bare_options().allow_offline(true)).unwrap();
+    store.remove_directory("/d1").unwrap();
+    assert!(numbers(&store, 1).unwrap().contains(&1));
+    store.close().unwrap();
+    let disk = Arc::new(machine.mem.crash(&mut || false));
+    let found = open(&disk, bare_options()).and_then(|store| numbers(&store, 1));
+    known_fault("read-only-old-file-is-not-durable", found.is_ok_and(|found| found.contains(&1)));
 }
 
 /// The call may succeed or fail, but it must not wait until the disk is thawed.

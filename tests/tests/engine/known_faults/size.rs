@@ -1,11 +1,28 @@
 //! Known faults whose cost grows with the size of a store, or with the load of its disks.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use spanlog::Message;
+use spanlog::internal::disk::MemDisk;
+use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{ROOT, append, options};
+use spanlog_tests::small_store::{ROOT, append, bare_options, open, options};
+
+use crate::journal_rewrites::returns_beside;
+
+#[test]
+fn an_append_does_not_wait_for_a_long_change_of_the_state() {
+    let disk = Arc::new(FaultDisk::new(Arc::new(MemDisk::new())));
+    let store = open(&disk, bare_options().segment_size(4 << 20)).unwrap();
+    append(&store, 0..1);
+    let set = |byte| store.set_state("large", Some(&vec![byte; 600_000])).unwrap();
+    store.set_state("small", Some(b"1")).unwrap();
+    set(1);
+    let has_returned = returns_beside(&disk, || set(2), || append(&store, 1..2));
+    known_fault("whole-state-stops-appends", has_returned);
+}
 
 #[test]
 fn a_bad_queue_does_not_make_a_store_without_one_disk_read_its_log() {

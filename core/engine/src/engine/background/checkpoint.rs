@@ -522,7 +522,8 @@ fn are_entries_due(engine: &Engine, seconds: u64) -> bool {
         return true;
     }
     // Counting visits all changed queues, which an idle store does not need.
-    engine.has_new_entries() && engine.queues.unwritten() as u64 <= allowed
+    let is_behind = engine.checkpoints.written.load(Ordering::Acquire) < engine.indexed().get();
+    is_behind && engine.queues.unwritten() as u64 <= allowed
 }
 
 fn is_checkpoint_due(engine: &Engine, written: Progress, now: Progress) -> bool {

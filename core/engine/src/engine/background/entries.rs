@@ -21,13 +21,13 @@ impl Engine {
     /// Writes the entries that are in memory, without a flush. Includes queues whose files could
     /// not be written before if `retry` is true.
     pub(crate) fn write_entries(&self, retry: bool) {
-        if retry || self.has_new_entries() {
-            // A write would wait with the lock of its queue, which readers need.
-            BoundedRoot::wait_for_thaw(&self.directories);
-        }
         let indexed = self.indexed();
         let limit = self.entry_limit();
-        self.queues.write(limit, retry);
+        if self.queues.unwritten() > 0 {
+            // A write would wait with the lock of its queue, which readers need.
+            BoundedRoot::wait_for_thaw(&self.directories);
+            self.queues.write(limit, retry);
+        }
         self.checkpoints.written.fetch_max(indexed.min(limit).get(), Ordering::AcqRel);
     }
 
@@ -37,15 +37,10 @@ impl Engine {
         self.queues.write_failed(self.entry_limit());
     }
 
-    /// Returns true if records were indexed since the entries of all queues were last written.
-    pub(super) fn has_new_entries(&self) -> bool {
-        self.checkpoints.written.load(Ordering::Acquire) < self.indexed().get()
-    }
-
     /// Writes the entries that are in memory, unless that takes long.
     pub fn write_few_entries(&self) {
         if self.queues.changed() <= self.queues.few()
-            && (!self.has_new_entries() || BoundedRoot::check(&self.directories).is_ok())
+            && (self.queues.unwritten() == 0 || BoundedRoot::check(&self.directories).is_ok())
         {
             self.write_entries(false);
         }

@@ -21,8 +21,8 @@ pub(super) const ENTRY_CHUNK_BYTES: u64 = 256 * 1024;
 pub(super) struct Active {
     pub(super) file: Arc<IndexFile>,
     pub(super) map: Arc<Map>,
-    /// Set if a store to the mapping could need a new block, and while `is_sparing`. The file is
-    /// written by system calls then.
+    /// Set if the file system copies each block that is overwritten, and while `is_sparing`. The
+    /// file is written by system calls then.
     unmapped: Option<Arc<dyn File>>,
     /// Entries are written by system calls, which change single blocks instead of all slots.
     pub(super) is_sparing: bool,
@@ -70,7 +70,9 @@ impl Active {
     pub(super) fn set_sparing(&mut self, is_sparing: bool) -> Result<()> {
         let file = self.file.segment.file()?;
         self.file.segment.close_file();
-        let unmapped = Some(file).filter(|file| is_sparing || !file.overwrites_in_place());
+        // A store to a shared block fails if the disk is full, as does one to a hole of this file.
+        let is_mapped = !is_sparing && file.overwrites_unshared_in_place();
+        let unmapped = if is_mapped { None } else { Some(file) };
         let access = if unmapped.is_some() { Access::Read } else { Access::Write };
         let header = self.map.populate(0..INDEX_HEADER_BYTES, access);
         header.map_err(|error| error.at(self.file.path()))?;

@@ -155,7 +155,8 @@ impl JournalFile {
         this.written = 1;
         this.begun = 1;
         this.is_compact = older.is_some_and(|older| older == digest(content.values()));
-        this.is_stale = is_ahead;
+        // After a correction, a second flipped bit in this half would lose changes.
+        this.is_stale = is_ahead || source.has_corrections() && !this.is_damaged;
         this.file = Some(open_or_take_over(disk.as_ref(), path)?);
         Ok((this, content, remains))
     }

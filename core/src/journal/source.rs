@@ -253,6 +253,11 @@ impl<'a> Source<'a> {
         Ok(false)
     }
 
+    /// Returns true if [`Source::correct`] has succeeded.
+    pub fn has_corrections(&self) -> bool {
+        !self.corrections.is_empty()
+    }
+
     /// Returns the CRC of a range that follows bytes with the CRC `before`.
     fn crc(&mut self, mut before: u32, range: Range<u64>) -> Result<u32> {
         let step = self.part_bytes;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use spanlog::config::Role;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::report::SegmentReport;
-use spanlog::{Error, ErrorKind, Options};
+use spanlog::{Error, ErrorKind, Options, ReadLimits};
 
 use super::Guarantee::{Answers, BadFile, Damage, Liveness, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
@@ -427,6 +427,12 @@ fn delete_queue_files(world: &mut World) -> Checked {
     let options = world.options.clone().shared(false);
     let recovered = world.open_on(&world.healthy_disk(), options).and_then(|store| {
         store.wait_indexed()?;
+        // One of many queues is only rebuilt when it is used, and the model knows no system topic.
+        for queue in
+            store.queues()?.iter().filter(|queue| queue.topic.to_lowercase().starts_with("rmq_sys"))
+        {
+            store.read(&queue.topic, queue.queue, queue.bounds.min, ReadLimits::new())?;
+        }
         store.close()
     });
     BadFile.require("rebuild the queue", recovered)?;

@@ -19,6 +19,7 @@ use super::view::View;
 use super::world::{MAX_DIRS, World, describe, dir_path};
 use super::{Fault, overlap};
 use crate::fault_disk::{Conditions, FaultDisk};
+use crate::small_store::files;
 
 pub const BACKUP_ROOT: &str = "/backup";
 
@@ -35,6 +36,8 @@ pub struct Backup {
     is_complete: bool,
     /// True if an update may have left out records that the source could not read.
     has_failed: bool,
+    /// True if an update has followed a failed flush that the root could not record.
+    may_be_ahead: bool,
 }
 
 pub fn change_directories(world: &mut World) -> Checked {
@@ -193,7 +196,7 @@ fn check_answers_without_owner(world: &World) -> Checked {
 impl Backup {
     fn new(world: &World) -> Self {
         let disk = Arc::new(MemDisk::with_limits(world.mem.limits()));
-        Self { disk, next: Vec::new(), is_complete: false, has_failed: false }
+        Self { disk, next: Vec::new(), is_complete: false, has_failed: false, may_be_ahead: false }
     }
 
     fn open(&self, world: &World, read_only: bool) -> Result<Store, Error> {
@@ -299,6 +302,7 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));
     let finished = backup.finished_files(world)?;
     backup.is_complete = false;
+    backup.may_be_ahead |= has_unrecorded_failure(world);
     if world.rng.u32(..4) == 0 {
         interrupt_update(world, &mut backup);
     }
@@ -324,6 +328,11 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
         world.backup = is_trimmed.then_some(backup);
         return update_backup(world, None);
     }
+    if backup.may_be_ahead
+        && matches!(&copied, Ok(Err(error)) if error.kind() == ErrorKind::Invalid)
+    {
+        return Err(Stop::KnownFault("backup-trusts-a-failed-flush"));
+    }
     Guarantee::Backup.require("close the backup", target.close())?;
     let disk = Arc::clone(&world.backup.insert(backup).disk);
     copied??;
@@ -343,6 +352,14 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
         return outcome;
     }
     Ok(())
+}
+
+/// Returns true if the owner has failed to flush a segment, and cannot write to its root.
+fn has_unrecorded_failure(world: &World) -> bool {
+    let Some(owner) = world.processes.first() else { return false };
+    let mut segments = world.dirs.iter().flat_map(|dir| files(world.mem.as_ref(), dir));
+    world.conditions.is_failing(&world.root)
+        && segments.any(|(path, _)| owner.disk.has_failed_flush(&path))
 }
 
 /// Returns true if the backup admits that it lacks records of a page that is still unreadable.
@@ -483,6 +500,7 @@ pub fn restore(world: &mut World) -> Checked {
     let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true));
     let restored = reader.map_err(Stop::from).and_then(|store| View::of(&store, &world.model));
     let restored = Guarantee::Backup.require("read the restored store", restored)?;
+    let segments = source.segments()?;
     let mut original = View::of(&source, &world.model)?;
     // A target that is short of space applies its retention to make room for the rest.
     for (state, message) in original.messages.iter_mut().zip(&world.model.messages) {
@@ -499,6 +517,16 @@ pub fn restore(world: &mut World) -> Checked {
     };
     check_queue_ends(world, &original, &restored, open)?;
     world.model.adopt(&restored, &backup.next);
+    // No read shows whether a message that has expired with its topic is in a gap of the backup.
+    for &number in &restored.hidden {
+        let message = &mut world.model.messages[number];
+        let Some(place) = message.place(0) else { continue };
+        let base = place.position - place.position % world.options.segment_size;
+        if segments.iter().all(|segment| segment.base.get() != base) {
+            message.allow(State::Absent);
+            message.has_met_loss = true;
+        }
+    }
     world.checkpoint = None;
     world.snapshot = None;
     world.open()

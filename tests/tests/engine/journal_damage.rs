@@ -95,6 +95,18 @@ fn a_flipped_bit_loses_nothing() {
     }
 }
 
+/// Seed 885367306680. Nothing shows that the last frame was durable, so it counts as no damage.
+#[test]
+fn a_bit_that_was_corrected_does_not_add_up_with_the_next_one() {
+    let mut disk = killed(Log::Empty);
+    for bit in [1, 2] {
+        disk.flip(JOURNAL.as_ref(), offset_of(&disk, KEYS - 1), bit).unwrap();
+        let store = open(&disk, bare_options()).unwrap();
+        assert_eq!(outcome(&store), (0, false));
+        disk = Arc::new(disk.kill());
+    }
+}
+
 #[test]
 fn a_zeroed_sector_costs_only_changes_that_the_log_lacks_and_is_reported_until_a_repair() {
     for log in [Log::Empty, Log::Complete, Log::Deleted] {

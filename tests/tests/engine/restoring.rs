@@ -378,6 +378,24 @@ fn a_snapshot_of_the_source_does_not_continue_a_later_backup() {
     known_fault("snapshot-passes-for-its-source", copy(&snapshot, &backup).is_err());
 }
 
+/// The system reports a failed flush only once, and then shows the lost pages as written.
+#[test]
+fn a_backup_has_no_record_whose_flush_has_failed() {
+    let disk = Arc::new(MemDisk::new());
+    let faulty = Arc::new(FaultDisk::new(disk.clone()));
+    let store = open(&faulty, options()).unwrap();
+    append(&store, TOPIC, 1);
+    store.flush().unwrap();
+    append(&store, TOPIC, 5);
+    faulty.kill_disk(Path::new("/"));
+    store.flush().unwrap_err();
+    open(&disk, options().read_only(true)).unwrap().backup(BACKUP).unwrap();
+    let disk = Arc::new(disk.crash(&mut || false));
+    let end = |store: Store| store.watermarks().unwrap().appended;
+    let is_behind = end(open_backup(&disk)) <= end(open(&disk, options()).unwrap());
+    known_fault("backup-trusts-a-failed-flush", is_behind);
+}
+
 #[test]
 fn a_cancellation_that_follows_later_takes_effect_in_the_backup() {
     let (disk, store, _) = backed_up();

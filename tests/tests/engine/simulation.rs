@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 29] = [
+const MENDED_SEEDS: [u64; 36] = [
     320,
     547,
     549,
@@ -45,6 +45,13 @@ const MENDED_SEEDS: [u64; 29] = [
     9_100_835,
     9_300_603,
     9_300_696,
+    885_367_306_680,
+    885_367_306_914,
+    895_393_143_621,
+    895_393_143_651,
+    895_393_144_030,
+    895_393_145_022,
+    895_393_145_736,
     1_093_064_394_280,
     1_093_064_394_496,
     1_093_064_394_806,

@@ -19,7 +19,9 @@ use crate::files::{OFFSET_TABLE, private_dir};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::backfill::{self, Run};
 use crate::index::consume_queue::placeholders::{Absence, resolve};
-use crate::index::consume_queue::{ConsumeQueue, IndexEntry, awaits_backfill, backfill_end};
+use crate::index::consume_queue::{
+    ConsumeQueue, IndexEntry, MAX_GAP, awaits_backfill, backfill_end, origin,
+};
 use crate::log::{DamagedRange, examine, read_around};
 use crate::record::MessageView;
 
@@ -179,6 +181,7 @@ fn index_again(engine: &Engine, range: &Range<Position>) -> Result<()> {
         let mut entries: Vec<_> = runs.iter().flat_map(Run::decode).collect();
         entries.sort_by_key(|&(offset, _)| offset);
         resolve(&queue, range, &entries, Absence::Skipped(&found.skipped))?;
+        add_earliest(engine, &queue, range, &entries)?;
     }
     found.prepend(engine)?;
     queues.raise_min(engine.log.start())?;
@@ -187,6 +190,31 @@ fn index_again(engine: &Engine, range: &Range<Position>) -> Result<()> {
     // The new entries have to be durable before a checkpoint omits the range.
     Checkpointer::new(engine).write(false)?;
     backfill::set_skipped(queues, found.skipped);
+    Ok(())
+}
+
+/// Adds those `entries` of `range` that precede the first one of a finished queue. They have no
+/// placeholders if many unused offsets follow them.
+fn add_earliest(
+    engine: &Engine,
+    queue: &ConsumeQueue,
+    range: &Range<Position>,
+    entries: &[(u64, IndexEntry)],
+) -> Result<()> {
+    let min = queue.entry_bounds().min.get();
+    let earliest = &entries[..entries.partition_point(|&(offset, _)| offset < min)];
+    let Some(&(new_min, entry)) = earliest.first() else { return Ok(()) };
+    let is_in_use = entry.position >= engine.log.start().max(origin(queue));
+    if awaits_backfill(queue) || !is_in_use || min - new_min > MAX_GAP {
+        return Ok(());
+    }
+    let (first, mut slots) = queue.entries_for(range, Some(new_min..min))?;
+    for &(offset, entry) in earliest {
+        slots[(offset - first) as usize] = Some(entry);
+    }
+    let _indexing = engine.indexer.lock();
+    queue.replace_entries(first, &slots, range)?;
+    queue.lower_min(new_min);
     Ok(())
 }
 

@@ -159,6 +159,12 @@ pub(crate) fn review_entries(engine: &Engine) {
         if matches!(state, EntryState::Damaged { due_ms } if now_ms < due_ms) {
             continue;
         }
+        // It may only have kept retention from passing deleted messages, and be readable again.
+        if let Some(queue) = engine.queues.find(&name.topic, name.queue)
+            && let Err(error) = queue.raise_min(engine.queues.start())
+        {
+            log::debug!("cannot find the first message of a queue yet: {error}");
+        }
         if !is_damaged(engine, &name) {
             damage.with_scrub(|scrub| scrub.entries.remove(&name));
         } else if state == EntryState::Suspected {

@@ -193,7 +193,9 @@ impl DeletedIds {
             return None;
         }
         let mut receipt = entry.record.receipt;
-        if receipt.end > self.engine.log().start() {
+        if receipt.end > self.engine.log().start()
+            && !is_in_place(&self.engine, topic, entry.record)
+        {
             // This store is a copy, in which these positions may belong to other records.
             receipt.position = Position::ZERO;
             receipt.end = Position::ZERO;
@@ -359,6 +361,14 @@ impl DeletedIds {
         }
         Ok(())
     }
+}
+
+/// Returns true if the queue of a message that another store has deleted has it at the same place.
+fn is_in_place(engine: &Engine, topic: &str, Written { receipt, queue }: Written) -> bool {
+    let Some(queue) = queue.and_then(|id| engine.queues().find(topic, id)) else { return false };
+    let offset = receipt.queue_offset.get();
+    let Ok(Some((_, entry))) = queue.next_entry(offset, offset + 1) else { return false };
+    entry.position == receipt.position
 }
 
 impl Hold for DeletedIds {

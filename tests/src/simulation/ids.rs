@@ -71,7 +71,9 @@ pub fn repeat(world: &mut World) -> Checked {
     }
     world.model.durable = world.model.durable.max(receipt.end.get());
     world.check_guarantees()?;
-    if sent.kind == Kind::Plain && receipt.position.get() >= world.model.start {
+    // A copy has no position for an expired message that is not in its queue.
+    let is_gone = receipt.end.get() == 0 && sent.may_be_hidden;
+    if sent.kind == Kind::Plain && receipt.position.get() >= world.model.start && !is_gone {
         let place = world.model.messages[number].place(0);
         let is_same = place.is_some_and(|place| place.position == receipt.position.get());
         ensure!(Survival, is_same, "message {number} is at {place:?}, expected {receipt:?}");

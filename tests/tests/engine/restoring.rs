@@ -378,6 +378,20 @@ fn a_snapshot_of_the_source_does_not_continue_a_later_backup() {
     known_fault("snapshot-passes-for-its-source", copy(&snapshot, &backup).is_err());
 }
 
+#[test]
+fn a_backup_repeats_the_receipt_of_a_message_that_its_source_has_deleted() {
+    let (disk, store, _) = backed_up();
+    let message = Message::new(TOPIC, 0, b"pay").id("order");
+    let first = store.append(&message).unwrap();
+    append(&store, TOPIC, COUNT);
+    store.backup(BACKUP).unwrap();
+    trim_all(&store);
+    store.backup(BACKUP).unwrap();
+    let second = open_backup(&disk).append(&message).unwrap();
+    assert!(second.is_duplicate);
+    assert_eq!(second.position..second.end, first.position..first.end);
+}
+
 /// The system reports a failed flush only once, and then shows the lost pages as written.
 #[test]
 fn a_backup_has_no_record_whose_flush_has_failed() {

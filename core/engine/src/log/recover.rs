@@ -112,6 +112,11 @@ impl Scan {
         self.last
     }
 
+    /// Makes a record the last one, which the caller has read in another way.
+    pub(crate) fn set_last(&mut self, view: &MessageView<'_>) {
+        self.last = Some((view.position(), view.store_ms()));
+    }
+
     /// Returns the path of the current segment file.
     #[must_use]
     pub fn path(&self) -> PathBuf {

@@ -345,7 +345,11 @@ pub fn pass_bad_sector(
     let from = scan.position();
     let Some((segment, part)) = survey.snapshot.file_at(from) else { return Err(error) };
     let sectors = Sectors::new(&survey.directories, segment);
-    let (at, next) = match read_until_invalid(sectors, from..part.end, visit)? {
+    let passage = read_until_invalid(sectors, from..part.end, &mut |view| {
+        scan.set_last(&view);
+        visit(view)
+    })?;
+    let (at, next) = match passage {
         Passage::Readable(at) if at == from => return Err(error),
         Passage::Readable(at) => {
             scan.continue_at(at);

@@ -67,6 +67,8 @@ pub(super) struct JournalFile {
     confirmed: u64,
     /// The file has corrupt or unreadable bytes, and should be replaced.
     pub is_damaged: bool,
+    /// It had a flipped bit when it was opened. A second one in that half would lose changes.
+    pub was_corrected: bool,
     /// The CRC of its header, which the checksum of each frame covers.
     header_crc: u32,
     /// The moment of the first frame of the current half.
@@ -120,6 +122,7 @@ impl JournalFile {
             durable: 0,
             confirmed: 0,
             is_damaged: false,
+            was_corrected: false,
             header_crc: 0,
             first: Moment::default(),
             next: 0,
@@ -155,8 +158,8 @@ impl JournalFile {
         this.written = 1;
         this.begun = 1;
         this.is_compact = older.is_some_and(|older| older == digest(content.values()));
-        // After a correction, a second flipped bit in this half would lose changes.
-        this.is_stale = is_ahead || source.has_corrections() && !this.is_damaged;
+        this.is_stale = is_ahead;
+        this.was_corrected = source.has_corrections();
         this.file = Some(open_or_take_over(disk.as_ref(), path)?);
         Ok((this, content, remains))
     }

@@ -61,7 +61,7 @@ impl Journal {
         let is_ahead = state.file().is_stale();
         state.check_none_offline(engine)?;
         let is_bridged = state.incoming.is_before_bridge(engine)?;
-        if state.file().is_damaged {
+        if state.file().is_damaged || state.file().was_corrected {
             state.file().set_stale();
         }
         state.fill_gap(engine)?;

@@ -367,7 +367,9 @@ impl DeletedIds {
 fn is_in_place(engine: &Engine, topic: &str, Written { receipt, queue }: Written) -> bool {
     let Some(queue) = queue.and_then(|id| engine.queues().find(topic, id)) else { return false };
     let offset = receipt.queue_offset.get();
-    let Ok(Some((_, entry))) = queue.next_entry(offset, offset + 1) else { return false };
+    let Ok(Some((_, entry))) = queue.next_entry(offset, offset.saturating_add(1)) else {
+        return false;
+    };
     entry.position == receipt.position
 }
 

@@ -71,8 +71,8 @@ pub fn repeat(world: &mut World) -> Checked {
     }
     world.model.durable = world.model.durable.max(receipt.end.get());
     world.check_guarantees()?;
-    // A copy has no position for an expired message that is not in its queue.
-    let is_gone = receipt.end.get() == 0 && sent.may_be_hidden;
+    // A copy may have no position for a message that has expired with its topic.
+    let is_gone = receipt.end.get() == 0 && sent.may_be_hidden && world.model.is_copy;
     if sent.kind == Kind::Plain && receipt.position.get() >= world.model.start && !is_gone {
         let place = world.model.messages[number].place(0);
         let is_same = place.is_some_and(|place| place.position == receipt.position.get());

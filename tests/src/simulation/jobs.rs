@@ -144,8 +144,7 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
     note_unreadable_jobs(world);
     let outcome = worker(world, process).cursor.poll(LIMITS, Duration::ZERO);
     // A frozen root refuses the changes of a poll, as a full one does.
-    world.model.has_unsaved_jobs |=
-        outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Offline);
+    world.model.has_unsaved_jobs |= outcome.is_err() && world.scheduler.is_frozen(&world.root);
     world.update_deadlines();
     if outcome.as_ref().map_or(true, |delivery| !delivery.failures().is_empty()) {
         // A poll that fails can use up an attempt.

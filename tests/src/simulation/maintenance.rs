@@ -333,6 +333,9 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     {
         return Err(Stop::KnownFault("backup-trusts-a-failed-flush"));
     }
+    if matches!(copied, Ok(Ok(()))) && !world.may_fail() {
+        backup.may_be_ahead = false;
+    }
     Guarantee::Backup.require("close the backup", target.close())?;
     let disk = Arc::clone(&world.backup.insert(backup).disk);
     copied??;

@@ -160,7 +160,8 @@ pub(crate) fn review_entries(engine: &Engine) {
             continue;
         }
         // It may only have kept retention from passing deleted messages, and be readable again.
-        if let Some(queue) = engine.queues.find(&name.topic, name.queue)
+        if shortfall::unreadable(&engine.queues).contains(&(name.topic.clone(), name.queue))
+            && let Some(queue) = engine.queues.find(&name.topic, name.queue)
             && let Err(error) = queue.raise_min(engine.queues.start())
         {
             log::debug!("cannot find the first message of a queue yet: {error}");

@@ -38,6 +38,15 @@ impl Drop for Frozen {
     }
 }
 
+/// What [`Mount::shut_down`] has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Death {
+    /// Each call fails.
+    FileSystem,
+    /// The file system has become read-only, so no write reaches its device.
+    Device,
+}
+
 /// The file system on a loop device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -181,17 +190,47 @@ impl Mount {
     }
 
     /// Shuts the file system down without a flush, as if its device had died. Reads fail too from
-    /// now on. Only recent kernels can do that with btrfs.
-    pub fn shut_down(&self) -> Result<(), String> {
+    /// now on. Only some kernels can do that with btrfs. On the others, its device dies.
+    pub fn shut_down(&self) -> Result<Death, String> {
         const FS_IOC_SHUTDOWN: u32 = 0x8004_587d;
         const NO_LOG_FLUSH: u32 = 2;
         let dir = File::open(&self.dir).expect("the file system is mounted");
         let flags = NO_LOG_FLUSH;
         // SAFETY: the descriptor is open, and the call only reads the flags.
         let code = unsafe { libc::ioctl(dir.as_raw_fd(), FS_IOC_SHUTDOWN as _, &raw const flags) };
-        if code != 0 {
-            return Err(format!("cannot shut down: {}", io::Error::last_os_error()));
+        if code == 0 {
+            return Ok(Death::FileSystem);
         }
+        match io::Error::last_os_error() {
+            error if error.raw_os_error() == Some(libc::ENOTTY) => {
+                self.kill_device().map(|()| Death::Device)
+            }
+            error => Err(format!("cannot shut down: {error}")),
+        }
+    }
+
+    /// Lets all requests of the loop device fail, and has the file system notice that.
+    fn kill_device(&self) -> Result<(), String> {
+        const LOOP_GET_STATUS64: u32 = 0x4C05;
+        const LOOP_SET_STATUS64: u32 = 0x4C04;
+        /// The index of `lo_sizelimit` in `struct loop_info64`.
+        const SIZE_LIMIT: usize = 4;
+        let path = output_of("findmnt", &["--noheadings", "--output=SOURCE", utf8(&self.dir)])?;
+        let device = File::open(path).map_err(|error| error.to_string())?;
+        let control = |request: u32, status: &mut [u64; 29]| {
+            // SAFETY: the descriptor is open, and `status` has the length of that structure.
+            match unsafe { libc::ioctl(device.as_raw_fd(), request as _, status.as_mut_ptr()) } {
+                0 => Ok(()),
+                _ => Err(format!("cannot shorten the device: {}", io::Error::last_os_error())),
+            }
+        };
+        // This leaves the file system with something to commit.
+        File::create(self.dir.join("last")).map_err(|error| error.to_string())?;
+        let mut status = [0; 29];
+        control(LOOP_GET_STATUS64, &mut status)?;
+        status[SIZE_LIMIT] = 4096;
+        control(LOOP_SET_STATUS64, &mut status)?;
+        assert!(run("sync", &["-f", utf8(&self.dir)]).is_err(), "the device still works");
         Ok(())
     }
 

@@ -1,22 +1,16 @@
 //! Makes the end of the log durable before it is copied (decision 123).
-//!
-//! The system reports a failed flush only to the writer, and then shows the lost pages as written.
-//! So a reading process has to compare the device with the cache.
 
 use std::io;
 use std::ops::Range;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::disk::{Access, Disk, File, PAGE_BYTES, is_device_error, is_out_of_resources};
+use spanlog_engine::disk::{Access, Disk, first_unwritten, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::segment::Segment;
 use spanlog_engine::log::{Log, may_lack_write};
 use spanlog_engine::options::OnDamage;
 
 use crate::store::LocalStore;
-
-/// The length of each comparison between the cache and the device.
-const CHUNK_BYTES: u64 = 256 << 10;
 
 /// Keeps a power failure from ending the log within `new`, whose earlier records are durable.
 /// Returns the end of `new`, or the first record that a failed flush may have lost.
@@ -85,7 +79,7 @@ fn flush_and_compare(
             log::warn!("cannot make the last records of the source durable: {error}");
             (start < end).then_some(start)
         }
-        _ => first_difference(file.as_ref(), start..end, CHUNK_BYTES)?,
+        _ => first_unwritten(file.as_ref(), start..end)?,
     };
     Ok(lost.map(|offset| segment.base() + offset))
 }
@@ -93,35 +87,6 @@ fn flush_and_compare(
 /// Returns true for the failed flush of a file system that is never written, such as squashfs.
 fn is_unsupported(error: &Error) -> bool {
     error.io_error().is_some_and(|error| error.kind() == io::ErrorKind::InvalidInput)
-}
-
-/// Returns the first offset in `range` whose cached byte the device lacks. Reads `step` bytes at a
-/// time.
-fn first_difference(file: &dyn File, range: Range<u64>, step: u64) -> Result<Option<u64>> {
-    let mut at = range.start;
-    while at < range.end {
-        let end = range.end.min((at + 1).next_multiple_of(step));
-        let mut cached = vec![0; (end - at) as usize];
-        let mut stored = cached.clone();
-        let read = file.read_at(at, &mut cached);
-        let is_cached = read.is_ok();
-        let found = match read.and_then(|()| file.read_uncached(at, &mut stored)) {
-            Ok(()) if cached == stored => None,
-            Ok(()) => {
-                let same = cached.iter().zip(&stored).take_while(|(one, other)| one == other);
-                Some(at + same.count() as u64)
-            }
-            Err(error) if !is_device_error(&error) => return Err(error),
-            Err(_) if step > PAGE_BYTES => first_difference(file, at..end, PAGE_BYTES)?,
-            // A page that is not cached either is damage, which the copy reports.
-            Err(_) => is_cached.then_some(at),
-        };
-        if found.is_some() {
-            return Ok(found);
-        }
-        at = end;
-    }
-    Ok(None)
 }
 
 /// Returns the end of the records in `range` that precede the byte `lost`, and the zeros that lost

@@ -69,8 +69,13 @@ fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>>
     let before = world.owner().segments()?;
     let earlier = lost_parts(world)?;
     let outcome = world.any_store().remove_directory(dir);
-    if world.owner().disks()?.iter().any(|disk| disk.path == dir) {
-        return Ok(outcome);
+    let disks = world.owner().disks()?;
+    if disks.iter().any(|disk| disk.path == dir) {
+        // The segments of a disk that has hung are rescued, even if it answers again meanwhile.
+        let has_target = disks.iter().any(|disk| disk.path != dir && disk.role == Role::ReadWrite);
+        let is_full = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full);
+        let is_explained = is_full && !has_target && world.has(Fault::FrozenDisk);
+        return Ok(if is_explained { Ok(()) } else { outcome });
     }
     let after = world.owner().segments()?;
     let start = world.owner().watermarks()?.start;

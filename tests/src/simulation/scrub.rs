@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
 
+use spanlog::Position;
 use spanlog::embedding::Task;
 
 use super::Guarantee::Damage;
@@ -43,8 +44,15 @@ pub fn scrub(world: &mut World) -> Checked {
 fn choose_flips(world: &mut World) -> Checked<Vec<Flip>> {
     let segments = world.owner().segments()?;
     let start = world.owner().watermarks()?.start.get();
+    let losses = world.owner().losses()?;
     let mut flips = Vec::new();
-    for place in world.model.messages.iter().filter_map(|message| message.place(start)) {
+    for message in &world.model.messages {
+        let Some(place) = message.place(start) else { continue };
+        // No reader can tell the model that a restored backup lacks a hidden message.
+        let position = Position::new(place.position);
+        if message.may_be_hidden && losses.iter().any(|loss| loss.positions.contains(&position)) {
+            continue;
+        }
         let segment = segments.iter().find(|segment| {
             (segment.base.get()..segment.base.get() + segment.len_bytes).contains(&place.position)
         });

@@ -7,7 +7,7 @@ use spanlog::Store;
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
-use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{append, bare_options, check, files, open, options, survivors};
 
@@ -136,9 +136,41 @@ fn the_end_of_a_crash_returns_in_a_read_only_directory() {
         bring_back(&machine, &store);
         store.set_role(&dir, Role::ReadWrite).unwrap();
         store.run(Task::Move).unwrap();
-        assert!(store.segments().unwrap().iter().all(|one| one.path.extension().is_none()));
+        assert!(store.segments().unwrap().iter().all(|one| !is_copy(&one.path)));
         check_whole(&machine.mem, &store, 60);
     }
+}
+
+/// The first attempt leaves a padding in the cache. A second flush fails if the file system is
+/// read-only, and otherwise succeeds without writing anything.
+#[test]
+fn a_segment_whose_sealing_was_not_flushed_returns_in_a_read_only_directory() {
+    let mut copies = 0;
+    for has_role in [true, false] {
+        for nth in 1..8 {
+            println!("role: {has_role}, flush {nth}");
+            let (machine, store, dir) = bridged();
+            machine.end_faults();
+            machine.disk.fail_nth(Operation::Sync, nth, Failure::Io);
+            machine.probe_after(&store, 60_000);
+            if has_role {
+                store.set_role(&dir, Role::ReadOnly).unwrap();
+            } else {
+                machine.mem.set_read_only(&dir, true);
+            }
+            bring_back(&machine, &store);
+            check(&store, 0..60);
+            copies += store.segments().unwrap().iter().filter(|one| is_copy(&one.path)).count();
+            store.flush().unwrap();
+            let crashed = Arc::new(machine.mem.crash(&mut || false));
+            check(&open(&crashed, bare_options()).unwrap(), 0..60);
+        }
+    }
+    assert!(copies >= 2, "no flush of the segment has failed");
+}
+
+fn is_copy(segment: &Path) -> bool {
+    segment.extension().is_some()
 }
 
 #[test]

@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 44] = [
+const MENDED_SEEDS: [u64; 48] = [
     320,
     547,
     549,
@@ -40,7 +40,9 @@ const MENDED_SEEDS: [u64; 44] = [
     8_000_764,
     9_000_359,
     9_001_777,
+    107_526_520_760,
     107_526_520_986,
+    107_526_522_124,
     135_629_097_320,
     135_629_098_052,
     209_260_933_462,
@@ -63,6 +65,8 @@ const MENDED_SEEDS: [u64; 44] = [
     374_127_483_041,
     374_127_483_676,
     374_127_484_564,
+    639_430_079_293,
+    639_430_080_194,
 ];
 
 /// Maximum number of seeds until the checks must detect a silent fault.

@@ -25,6 +25,7 @@ pub mod slots;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod unwritten;
 mod writable;
 
 pub use access::store_dir_exists;
@@ -44,6 +45,7 @@ pub use os::{
 pub use pool::{Call, Job, Pool, sleep, start_thread};
 pub use read_only::ReadOnlyDisk;
 pub use throttle::{Pace, Throttle};
+pub use unwritten::first_unwritten;
 
 pub(crate) use access::{check_access, is_inaccessible, is_not_found, list_if_exists};
 pub(crate) use map::{Hint, prefetch};

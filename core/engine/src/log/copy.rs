@@ -8,7 +8,7 @@
 //! | `failover.rs` | its disk fails or is full; appends continue | the checksums of its records |
 //! | `rescue` in `abandon.rs` | its directory is offline | the same |
 //! | `relocate.rs` | finished | the device returns the bytes of the source |
-//! | `seal.rs` | needs a padding, but is read-only | the same |
+//! | `seal.rs` | is unfinished, but read-only | the same |
 
 use std::collections::VecDeque;
 use std::sync::Arc;

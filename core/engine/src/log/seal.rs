@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::{Directories, Limit};
-use crate::disk::Disk;
+use crate::disk::{Disk, first_unwritten};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::log::failed_files::{self, ClearError};
@@ -20,7 +20,7 @@ use crate::record::{MessageView, PADDING_BYTES, padding};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sealed {
     InPlace,
-    /// The file is read-only, and needs a padding at this position.
+    /// The file is read-only, and lacks a padding at this position, or is not durable up to there.
     NeedsCopy(Position),
 }
 
@@ -42,10 +42,8 @@ pub(crate) fn seal(
     if !is_writable {
         let mut rest = Scan::new(list, end);
         rest.run(&mut |_| Ok(()))?;
-        if rest.position() == segment.end() && rest.last().is_none() {
-            if durable.end < segment.end() {
-                segment.file_to_read()?.sync()?;
-            }
+        let has_padding = rest.position() == segment.end() && rest.last().is_none();
+        if has_padding && is_made_durable(segment, durable.end..end + PADDING_BYTES)? {
             return Ok(Sealed::InPlace);
         }
         return Ok(Sealed::NeedsCopy(end));
@@ -60,6 +58,21 @@ pub(crate) fn seal(
     file.sync()?;
     segment.close_file();
     Ok(Sealed::InPlace)
+}
+
+/// Flushes a read-only file, and returns true if its device then has the `doubtful` bytes.
+fn is_made_durable(segment: &Segment, doubtful: Range<Position>) -> Result<bool> {
+    if segment.end() <= doubtful.start {
+        return Ok(true);
+    }
+    let file = segment.file_to_read()?;
+    if let Err(error) = file.sync() {
+        log::warn!("cannot flush a read-only segment, so it is copied: {error}");
+        return Ok(false);
+    }
+    let start = doubtful.start - segment.base();
+    let end = doubtful.end.min(segment.end()) - segment.base();
+    Ok(first_unwritten(file.as_ref(), start..end)?.is_none())
 }
 
 /// Gives another directory a durable copy of `old` that has a padding at `end`. It replaces the old
@@ -78,7 +91,7 @@ pub(crate) fn seal_copy(
     let target = targets.iter().find(|row| row.id != old.directory() && row.has_room(used));
     let Some(target) = target else {
         let text =
-            "the segment needs a padding, but is read-only, and no directory has room for it";
+            "the segment is unfinished, but read-only, and no directory has room for it";
         return Err(Error::new(ErrorKind::Full, text).at(old.path()).with_limit(used));
     };
     let new = directories.allocator().create_moving(target, base, used)?;

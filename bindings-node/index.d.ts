@@ -2639,7 +2639,10 @@ export interface FollowerReport {
   isInSync: boolean;
   /** True if its log has reached all records that any leader has acknowledged. */
   isCaughtUp: boolean;
-  /** True if it also lacks none of them because of a damaged or lost disk. */
+  /**
+   * True if it also lacks none of them because of a damaged or lost disk, and has all cursors and
+   * the state.
+   */
   isComplete: boolean;
   /** Time since it last had the leader's whole log, in milliseconds. */
   lagMs: number;
@@ -2971,6 +2974,22 @@ export interface ParkedMessage {
   position: bigint;
 }
 
+/** Describes the entries after the previous part, up to and including a key. */
+export interface Part {
+  /**  */
+  lastKey: string;
+  /**  */
+  hash: number;
+}
+
+/** The place of a copy of the map in the log. */
+export interface Place {
+  /** The offset of the first record of changes that the copy may lack. */
+  next: bigint;
+  /** The log has all changes in the copy before this position. */
+  end: bigint;
+}
+
 /** The highest threshold in effect on a disk. Each level includes the lower ones. */
 export type Pressure =
   /** Usage is below all thresholds, or unknown. */
@@ -3213,6 +3232,11 @@ export interface Replication {
    * or hangs.
    */
   canLead: boolean;
+  /**
+   * Time for which successive reports have found its log writing without progress, in milliseconds.
+   * It stops at half of `peerTimeout`.
+   */
+  stalledMs: number;
   /** The bytes of its log that are damaged, offline or lost. It fetches them from other nodes. */
   missingBytes: number;
   /** The bytes that it has fetched in place of such ones since it was opened. */

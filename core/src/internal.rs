@@ -20,6 +20,7 @@ pub use crate::describe::{DescribeOptions, Element, Elements, describe_file};
 pub use crate::handle::{PerProcess, read_next};
 pub use crate::journal::write_file as write_journal;
 pub use crate::queue::frame::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES};
+pub use crate::replication::{read_agent_file, write_agent_file};
 pub use crate::spelling::respell_options;
 pub use crate::timer::{is_interrupted, wait_in_slices};
 use crate::{Position, Result, Store};

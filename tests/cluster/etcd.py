@@ -1,9 +1,10 @@
 """Runs etcd. `tools::etcd` in xtask puts etcd and etcdctl on the PATH."""
 
+import shutil
 import subprocess
 from contextlib import ExitStack
 
-from hosts import certify
+from hosts import certify, run
 from server import HANG_TIMEOUT, reserve_port, wait_until
 
 
@@ -45,9 +46,10 @@ class Etcd:
         places = [(host.launcher, host.address) for host in hosts] or [((), "127.0.0.1")] * size
         self.members = [self._create(number, *place) for number, place in enumerate(places)]
         cluster = ",".join(f"{member.home.name}={member.peer_url}" for member in self.members)
+        self._cluster = f"--initial-cluster={cluster}"
         for member in self.members:
             # With --pre-vote, a member that returns does not depose the leader.
-            member.options += [f"--initial-cluster={cluster}", "--pre-vote"]
+            member.options += [self._cluster, "--pre-vote"]
         self.urls = ",".join(member.url for member in self.members)
         self.options, self._ctl_options = [f"--etcd={self.urls}"], [f"--endpoints={self.urls}"]
         if has_tls:
@@ -94,6 +96,22 @@ class Etcd:
     def kill(self):
         for member in self.members:
             member.kill()
+
+    def back_up(self):
+        """Saves a snapshot, and returns its path."""
+        path, first = self._directory / "snapshot.db", self.members[0]
+        run(*first.launcher, "etcdctl", f"--endpoints={first.url}", "snapshot", "save", path)
+        return path
+
+    def restore(self, snapshot=None):
+        """Kills all members, and gives them the data of a snapshot, or none."""
+        self.kill()
+        for member in self.members:
+            shutil.rmtree(member.home)
+            if snapshot:
+                names = (f"--name={member.home.name}", f"--data-dir={member.home}")
+                peers = (f"--initial-advertise-peer-urls={member.peer_url}", self._cluster)
+                run("etcdctl", "snapshot", "restore", snapshot, *names, *peers)
 
     def close(self):
         self.kill()

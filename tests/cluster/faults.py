@@ -2,12 +2,14 @@
 
 import errno
 import signal
+import subprocess
 import time
 from contextlib import ExitStack, contextmanager
 
 import history
-from group import LEASE, ROLES, SEGMENT_SIZE, SEGMENTS
-from hosts import run
+from group import LEASE, ROLES, SEGMENT_SIZE
+from hosts import mount, run
+from node import SEGMENTS
 
 
 @contextmanager
@@ -30,22 +32,40 @@ def pause(processes):
 
 @contextmanager
 def fill_disk(machine):
-    ballast = machine.root / "ballast"
-    with ballast.open("wb", buffering=0) as file:
-        try:
-            while True:
-                file.write(bytes(1 << 20))
-        except OSError as error:
-            if error.errno != errno.ENOSPC:
-                raise
+    for disk in machine.disks:
+        with (disk / "ballast").open("wb", buffering=0) as file:
+            try:
+                while True:
+                    file.write(bytes(1 << 20))
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
     yield
-    ballast.unlink()
+    for disk in machine.disks:
+        (disk / "ballast").unlink()
+
+
+@contextmanager
+def slow_down_disk(machine):
+    """Makes each flush take a second, in whichever process owns the store."""
+    calls = "fsync,fdatasync,msync"
+    options = [f"--trace={calls}", f"--inject={calls}:delay_enter=1s"]
+    options += [f"-p{machine.processes[role].pid}" for role in ("serve", "worker")]
+    with subprocess.Popen(["strace", "-fqo/dev/null", *options]) as strace:
+        try:
+            yield
+        finally:
+            strace.kill()
+
+
+def list_segments(machine):
+    return sorted(machine.root.glob(SEGMENTS), key=lambda path: path.name)
 
 
 def list_records(machine):
     """Returns the path, the offset and the bytes of each record in the log."""
     records = []
-    for path in sorted((machine.root / "commitlog").glob(SEGMENTS)):
+    for path in list_segments(machine):
         data, offset = path.read_bytes(), 0
         while data[offset + 4 : offset + 8] == bytes.fromhex("daa320a7"):
             end = offset + max(8, int.from_bytes(data[offset : offset + 4]))
@@ -67,6 +87,7 @@ class Faults:
 
     def __init__(self, group, random):
         self.group, self.random = group, random
+        self._etcd_backup = group.etcd.back_up()
 
     def _pick_follower(self):
         return self.random.choice(self.group.followers)
@@ -149,6 +170,18 @@ class Faults:
     def cut_follower_from_etcd(self):
         return self._cut([self._pick_follower().host], self.group.etcd_hosts)
 
+    @contextmanager
+    def kill_leader_on_slow_network(self):
+        """Sending the whole state to one follower would take 8 seconds."""
+        with ExitStack() as stack:
+            for machine in self.group.machines:
+                stack.enter_context(machine.host.limit_rate("4mbit"))
+            with self.kill_leader():
+                self.group.wait_for_append()
+            # The former leader gets what it lacks while appends continue.
+            self.group.wait_until_healthy()
+            yield
+
     # etcd.
 
     @contextmanager
@@ -168,6 +201,18 @@ class Faults:
     def pause_etcd_member(self):
         return pause([self.random.choice(self.group.etcd.members).process])
 
+    @contextmanager
+    def _restore_etcd(self, backup):
+        self.group.etcd.restore(backup)
+        self.group.etcd.start()
+        yield
+
+    def erase_etcd(self):
+        return self._restore_etcd(None)
+
+    def restore_old_etcd(self):
+        return self._restore_etcd(self._etcd_backup)
+
     # Disks. The machine restarts at once, while its lease and its place in the set may still exist.
 
     def fill_disk_of_leader(self):
@@ -175,6 +220,33 @@ class Faults:
 
     def fill_disk_of_follower(self):
         return fill_disk(self._pick_follower())
+
+    @contextmanager
+    def _slow_down(self, machine):
+        def is_avoided():
+            leader = self.group.leader
+            members = [row for row in leader.report()["followers"] if row["is_in_sync"]]
+            addresses = [row["listen_address"] for row in members]
+            is_out = leader is not machine and machine.address not in addresses
+            return is_out and members and None not in addresses
+
+        with slow_down_disk(machine):
+            self.group.wait_until(is_avoided, f"the group to continue without {machine.name}")
+            yield
+
+    def slow_down_leader(self):
+        return self._slow_down(self.group.leader)
+
+    def slow_down_follower(self):
+        return self._slow_down(self._pick_follower())
+
+    @contextmanager
+    def unmount_second_disk(self):
+        (machine,) = victims = self._pick_minority()[:1]
+        with ExitStack() as stack:
+            with kill(victims):
+                stack.enter_context(mount(machine.disks[1]))
+            yield
 
     @contextmanager
     def _damage(self, change):
@@ -208,8 +280,7 @@ class Faults:
         return self._damage(self._flip_last_record)
 
     def _lose_segment(self, machine):
-        paths = sorted((machine.root / "commitlog").glob(SEGMENTS))
-        self.random.choice(paths).unlink()
+        self.random.choice(list_segments(machine)).unlink()
 
     def lose_segment(self):
         return self._damage(self._lose_segment)
@@ -247,6 +318,24 @@ class Faults:
             yield
 
     @contextmanager
+    def kill_all_and_restore_etcd(self):
+        with self.kill_all(), self.random.choice(LOST_ETCD)(self):
+            yield
+
+    @contextmanager
+    def shut_down_all_and_keep_one_off(self):
+        machines = self.random.sample(self.group.machines, len(self.group.machines))
+        for machine in machines:
+            machine.stop()
+        absent = self.random.choice(machines)
+        for machine in machines:
+            if machine is not absent:
+                machine.start()
+        self.group.wait_for_append()
+        yield
+        absent.start()
+
+    @contextmanager
     def storm(self):
         """Overlapping faults, which begin while the group still reacts to the previous ones."""
         disk = self.random.choice(WRONG_DISKS + FULL_DISKS)
@@ -269,7 +358,7 @@ class Faults:
         with fault(self):
             if fault in LINGERING + FULL_DISKS:
                 time.sleep(LEASE + 1)
-            if fault in SINGLE:
+            if fault not in MULTIPLE:
                 self.group.wait_for_append()
         self.group.wait_until_healthy()
         return history.measure_outage(self.group.events, start)
@@ -306,7 +395,17 @@ WRONG_DISKS = [
 ]
 # A copy of the disk of such a node would lack the segment too.
 LOST_FILES = [Faults.lose_segment]
+LOST_ETCD = [Faults.erase_etcd, Faults.restore_old_etcd]
+SLOW = [Faults.slow_down_leader, Faults.slow_down_follower, Faults.kill_leader_on_slow_network]
 PLANNED = [Faults.switch_over, Faults.shut_down_leader, Faults.trim_past_follower]
 # Appends have to resume while one of these lasts.
-SINGLE = TRANSIENT + FULL_DISKS + WRONG_DISKS + LOST_FILES + PLANNED
-MULTIPLE = [Faults.kill_all, Faults.kill_all_and_damage_disk, Faults.storm]
+SINGLE = TRANSIENT + FULL_DISKS + WRONG_DISKS + LOST_FILES + LOST_ETCD + SLOW + PLANNED
+# So they have to in a group whose machines have two disks.
+SECOND_DISKS = [Faults.unmount_second_disk]
+MULTIPLE = [
+    Faults.kill_all,
+    Faults.kill_all_and_damage_disk,
+    Faults.kill_all_and_restore_etcd,
+    Faults.shut_down_all_and_keep_one_off,
+    Faults.storm,
+]

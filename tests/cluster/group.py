@@ -13,15 +13,14 @@ from pathlib import Path
 
 import history
 from etcd import Etcd
-from hosts import Network, certify, run
-from node import Node, read_log
+from hosts import Network, certify, mount, run
+from node import SEGMENTS, Node, read_log
 from server import HANG_TIMEOUT, wait_until
 
 # The default of `spanlog serve`, in seconds.
 LEASE = 3
 SEGMENT_SIZE = 64 << 10
 WORKLOAD = Path(__file__).with_name("workload.py")
-SEGMENTS = "[0-9]" * 20
 ROLES = ("serve", "worker", "reader")
 SAVED_OPTIONS = (
     f"--segment-size={SEGMENT_SIZE}",
@@ -51,6 +50,7 @@ class Machine(Node):
         super().__init__(root)
         self.name, self.host, self.processes, self._events = root.name, host, {}, events
         self._numbers, self.snapshot = itertools.count(), root.with_suffix(".snapshot")
+        self.disks = [root]
         if host:
             self.launcher, self.address = host.launcher, f"{host.address}:7000"
         files = certify(root.parent, self.address.split(":")[0])
@@ -59,8 +59,9 @@ class Machine(Node):
 
     def start(self):
         """Starts the processes that are not running. Does not wait for them."""
-        if not any(self.root.iterdir()):
-            self.run("init", *SAVED_OPTIONS)
+        if not (self.root / ".spanlog").exists():
+            directories = [self.root / "commitlog", *self.disks[1:]]
+            self.run("init", *SAVED_OPTIONS, *(f"--directory={path}" for path in directories))
         for role in ROLES:
             if role not in self.processes:
                 self.processes[role] = self._spawn(role)
@@ -124,10 +125,14 @@ class Machine(Node):
 
     def find_start(self):
         """Returns the position of the first segment."""
-        return min(int(path.name) for path in (self.root / "commitlog").glob(SEGMENTS))
+        return min(int(path.name) for path in self.root.glob(SEGMENTS))
 
     def erase(self):
-        run("find", self.root, "-mindepth", "1", "-delete")
+        for disk in self.disks:
+            run("find", disk, "-xdev", "-mindepth", "1", "!", "-path", self.disks[-1], "-delete")
+        for disk in self.disks[1:]:
+            for name in os.listxattr(disk):
+                os.removexattr(disk, name)
 
     def take_snapshot(self):
         """Copies the disk as a kill would leave it."""
@@ -143,10 +148,10 @@ class Group:
     """`size` machines and three members of etcd, which exist until `stack` is closed.
 
     If it `is_isolated`, each has a network namespace, and each machine a file system of its own.
-    That needs root.
+    That needs root, as does a second disk in each machine.
     """
 
-    def __init__(self, stack, directory, size, is_isolated=True):
+    def __init__(self, stack, directory, size, is_isolated=True, has_second_disks=False):
         self.directory, self.events, self.minority = directory, [], size // 2
         self.network = Network(stack, range(1, size + 4)) if is_isolated else None
         hosts = list(self.network.hosts.values()) if is_isolated else [None] * size
@@ -159,11 +164,14 @@ class Group:
         for name, host in zip("abcde"[:size], hosts, strict=False):
             root = directory / name
             root.mkdir()
-            if is_isolated:
-                run("mount", "-t", "tmpfs", "-o", "size=128m", "spanlog-test", root)
-                stack.callback(run, "umount", "--lazy", root)
-            self.machines.append(Machine(root, host, options, self.events))
-            stack.callback(self.machines[-1].close)
+            machine = Machine(root, host, options, self.events)
+            if has_second_disks:
+                machine.disks.append(root / "commitlog-2")
+            for disk in machine.disks if is_isolated else []:
+                disk.mkdir(exist_ok=True)
+                stack.enter_context(mount(disk))
+            self.machines.append(machine)
+            stack.callback(machine.close)
 
     def _list_log(self):
         events = history.select(self.events, "log", "error")
@@ -179,6 +187,22 @@ class Group:
         for machine in self.machines:
             machine.start()
         self.wait_until_healthy()
+
+    def fill_state(self):
+        """Gives the state so many entries that the nodes cannot afford to send them all."""
+
+        def is_filled():
+            self.call(self.leader, "worker", "fill_state")
+            return self.find_last("filled")
+
+        self.wait_until(is_filled, "a large state")
+
+    def _has_equal_states(self):
+        digests = set()
+        for machine in self.machines:
+            self.call(machine, "worker", "digest_state")
+            digests.add(self.find_last("digest")["text"])
+        return len(digests) == 1
 
     def note(self, kind, **fields):
         self.events.append({"kind": kind, "time": time.monotonic(), **fields})
@@ -273,6 +297,9 @@ class Group:
             for role in ROLES[1:]:
                 self.call(machine, role, "dump", last)
         self.wait_until(lambda: not history.find_skipped_jobs(self.events), "the last jobs")
+        for machine in self.machines:
+            self.call(machine, "worker", "settle_state")
+        self.wait_until(self._has_equal_states, "all nodes to have the same state")
         for machine in self.machines:
             machine.stop()
         for machine in self.machines:

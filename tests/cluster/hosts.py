@@ -14,10 +14,20 @@ def run(*command, **options):
     assert done.returncode == 0, f"{command}: {done.stderr}"
 
 
+@contextmanager
+def mount(path):
+    """Puts an empty file system at `path`, which hides what was there."""
+    run("mount", "-t", "tmpfs", "-o", "size=128m", "spanlog-test", path)
+    try:
+        yield
+    finally:
+        run("umount", "--lazy", path)
+
+
 def find_obstacle():
     """Returns the reason why this machine cannot run hosts, or None."""
     if missing := [
-        tool for tool in ("ip", "nsenter", "unshare", "openssl") if not shutil.which(tool)
+        tool for tool in ("ip", "tc", "nsenter", "unshare", "openssl") if not shutil.which(tool)
     ]:
         return f"needs {', '.join(missing)}"
     links = "link add bridge0 type bridge\nlink add one type veth peer name other\n"
@@ -38,6 +48,14 @@ class Namespace:
 
     def ip(self, *commands):
         run(*self.launcher, "ip", "-batch", "-", input="\n".join(commands))
+
+    @contextmanager
+    def limit_rate(self, rate):
+        """Limits what this host sends, to a `rate` such as 10mbit."""
+        queue = ("dev", "eth0", "root", "tbf", "rate", rate, "burst", "32kb", "latency", "50ms")
+        run(*self.launcher, "tc", "qdisc", "add", *queue)
+        yield
+        run(*self.launcher, "tc", "qdisc", "del", "dev", "eth0", "root")
 
 
 class Network:

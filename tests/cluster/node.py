@@ -8,6 +8,9 @@ from contextlib import ExitStack
 from jvm import reserve_broker_port
 from server import HANG_TIMEOUT, spanlog, wait_until
 
+# The files of the log in a root. A second disk is mounted at `commitlog-2`.
+SEGMENTS = "commitlog*/" + "[0-9]" * 20
+
 
 class Node:
     """A store and its server. `address` is reserved for --peer-listen."""
@@ -101,7 +104,7 @@ class Node:
 
 def read_log(root, end):
     """Returns the bytes of each segment before the position `end`, by its position."""
-    paths = {int(path.name): path for path in (root / "commitlog").glob("0*")}
+    paths = {int(path.name): path for path in root.glob(SEGMENTS)}
     return {base: path.read_bytes()[: end - base] for base, path in paths.items() if base < end}
 
 

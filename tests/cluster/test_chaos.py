@@ -14,7 +14,7 @@ from pathlib import Path
 import history
 import jvm
 import pytest
-from faults import MULTIPLE, SINGLE, Faults, kill
+from faults import MULTIPLE, SECOND_DISKS, SINGLE, Faults, kill
 from group import LEASE, Group
 from hosts import find_obstacle
 
@@ -29,9 +29,9 @@ def start_group(tmp_path):
     if obstacle := find_obstacle():
         pytest.skip(obstacle)
 
-    def start(size):
+    def start(size, **options):
         print(f"the logs and the history are in {tmp_path}")
-        group = Group(stack, tmp_path, size)
+        group = Group(stack, tmp_path, size, **options)
         group.start()
         return group
 
@@ -44,14 +44,16 @@ def start_group(tmp_path):
 def test_group_keeps_its_guarantees_through_all_faults(start_group, size, repetition):
     seed = int(os.environ.get("SPANLOG_SEED", random.getrandbits(32) if repetition else size))
     print(f"SPANLOG_SEED={seed}")
-    group, chance = start_group(size), random.Random(seed)
+    has_second_disks = size == 3
+    group, chance = start_group(size, has_second_disks=has_second_disks), random.Random(seed)
+    group.fill_state()
     faults, too_long = Faults(group, chance), {}
-    plan = SINGLE + MULTIPLE * (4 if IS_STRESS else 1)
+    plan = SINGLE + SECOND_DISKS * has_second_disks + MULTIPLE * (4 if IS_STRESS else 1)
     for fault in chance.sample(plan, len(plan)):
         print(f"{time.monotonic():.1f} {fault.__name__}, while {group.leader.name} leads")
         outage = faults.inject(fault)
         print(f"  appends paused for {outage:.2f} s")
-        if fault in SINGLE and outage > MAX_OUTAGE:
+        if fault not in MULTIPLE and outage > MAX_OUTAGE:
             too_long[fault.__name__] = outage
     assert group.finish() == {}
     print(history.summarize(group.events))

@@ -394,14 +394,73 @@ def test_health_shows_that_etcd_is_down_and_that_appends_wait(create_etcd, creat
     assert not leader.report()["lacks_coordinator"]
 
 
-def test_only_force_helps_after_etcd_has_lost_its_keys(create_etcd, create_node):
+def test_the_nodes_restore_the_keys_that_etcd_has_lost(create_etcd, create_node):
     etcd = create_etcd()
     nodes = start_group(create_node, etcd, LONG_LEASE)
     append(nodes, "first")
-    leader = find_leader(nodes)
+    epoch = state(etcd)["epoch"]
     etcd.ctl("del", "--prefix", "/spanlog/")
+    wait_for_members(etcd, nodes)
+    append(nodes, "second")
+    assert state(etcd)["epoch"] == epoch
+
+    # Only their stores know the group now, one of them with a corrupt file.
     for node in nodes:
-        wait_until(lambda node=node: "by force" in (node.report()["problem"] or ""))
-    assert leader.run("replication promote", "--force", "--apply")[0]["state"] == "leading"
+        node.kill()
+    etcd.restore()
+    etcd.start()
+    (nodes[0].root / ".spanlog/agent").write_bytes(b"garbage")
+    assert b".spanlog/agent" in run(nodes[0], "verify").stdout
+    for node in nodes:
+        node.serve(*flags(node, etcd), LONG_LEASE)
+    append(nodes, "third")
+    assert [node.bodies() for node in nodes] == [["first", "second", "third"]] * 3
+    assert state(etcd)["forced_epoch"] == 0
+    nodes[0].run("verify")
+
+
+def test_a_member_of_a_restored_state_waits_for_a_node_that_knows_more(create_etcd, create_node):
+    etcd = create_etcd()
+    nodes = start_group(create_node, etcd)
+    backup = etcd.back_up()
+    leader = find_leader(nodes)
+    stale, other = (node for node in nodes if node is not leader)
+    stale.process.send_signal(signal.SIGSTOP)
+    append([leader, other], "first")
+    etcd.restore(backup)
+    for node in leader, other:
+        node.kill()
+    shutil.rmtree(leader.root)
+    etcd.start()
+    stale.process.send_signal(signal.SIGCONT)
+    leader.serve(*flags(leader, etcd))
+    wait_until(lambda: "must confirm" in (stale.report()["problem"] or ""), stale.describe)
+    other.serve(*flags(other, etcd))
     append(nodes, "second")
     assert [node.bodies() for node in nodes] == [["first", "second"]] * 3
+
+
+def test_a_second_deployment_with_the_same_names_has_to_wait(create_etcd, create_node):
+    etcd = create_etcd()
+    nodes = start_group(create_node, etcd, LONG_LEASE)
+    before = state(etcd)
+    for node in nodes:
+        twin = create_node(f"twin-{node.root.name}")
+        twin.serve(*flags(twin, etcd), LONG_LEASE, f"--advertise={node.address}")
+        twin.wait_for_output("another node has the address")
+    append(nodes, "first")
+    assert (state(etcd)["epoch"], state(etcd)["in_sync"]) == (before["epoch"], before["in_sync"])
+
+
+def test_stores_are_recognized_at_other_addresses(create_etcd, create_node):
+    etcd = create_etcd()
+    nodes = start_group(create_node, etcd)
+    append(nodes, "first")
+    moved = [create_node(f"moved-{node.root.name}") for node in nodes]
+    for old, new in zip(nodes, moved, strict=True):
+        old.kill()
+        new.root = old.root
+    for node in moved:
+        node.serve(*flags(node, etcd))
+    append(moved, "second")
+    wait_for_members(etcd, moved)

@@ -6,6 +6,7 @@ observe as events for history.py, execute the commands on their standard input, 
 """
 
 import functools
+import hashlib
 import json
 import logging
 import os
@@ -21,6 +22,8 @@ import spanlog
 TOPIC = "orders"
 # These errors promise that nothing was written.
 REFUSALS = (spanlog.NotLeaderError, spanlog.OfflineError, spanlog.FullError)
+# The entries of a large state, which has 4 MB.
+BALLAST = [f"ballast/{number:04}" for number in range(4000)]
 PRINTING = threading.Lock()
 
 
@@ -93,11 +96,13 @@ class Reader:
 
 
 class Worker(Reader):
+    is_settled = False
+
     def start(self):
         # A new store would accept appends on its own until `spanlog serve` has made it a member.
         while not persist(self.store.replication).group:
             time.sleep(0.05)
-        for action in (self.append, self.append, self.consume, self.count):
+        for action in (self.append, self.append, self.consume, self.count, self.change_state):
             repeat(action, 0.04)
         repeat(self.reread, 0.5)
 
@@ -133,6 +138,24 @@ class Worker(Reader):
         changed = f"{count + 1} {uuid.uuid4().hex}"
         if self.store.compare_and_set_state("count", value, changed, durable=True):
             note("counted", count=count + 1)
+
+    def fill_state(self):
+        for at in range(0, len(BALLAST), 100):
+            self.store.update_state(dict.fromkeys(BALLAST[at : at + 100], bytes(1000)))
+        self.store.set_state("is-filled", b"", durable=True)
+        note("filled")
+
+    def change_state(self):
+        """A leader that fails often has such a change that no other node has got."""
+        if not self.is_settled:
+            self.store.set_state(random.choice(BALLAST), uuid.uuid4().bytes)
+
+    def settle_state(self):
+        self.is_settled = True
+
+    def digest_state(self):
+        entries = persist(lambda: self.store.scan_state("ballast/"))
+        note("digest", text=hashlib.sha256(repr(entries).encode()).hexdigest())
 
     def reread(self):
         """Reads the queue again and again, so that the owner finds corrupt records."""

@@ -254,6 +254,7 @@ struct Plan {
     counts: [u64; Operation::ALL.len()],
     silent_fault: Option<SilentFault>,
     sparse: bool,
+    has_writer: bool,
     limits: Option<Limits>,
     failed_flushes: Vec<PathBuf>,
     flushed_after_failure: Option<PathBuf>,
@@ -452,6 +453,12 @@ impl FaultDisk {
     #[must_use]
     pub fn flushed_after_failure(&self) -> Option<PathBuf> {
         self.plan().flushed_after_failure.clone()
+    }
+
+    /// Says that another process writes the files. Linux also tells that one of a failed flush, and
+    /// it then writes the pages again. So such a flush loses none.
+    pub fn set_has_writer(&self) {
+        self.plan().has_writer = true;
     }
 
     /// Returns a path below the empty mount point at which a file was to be created.
@@ -789,7 +796,9 @@ impl FaultFile {
             self.failed.store(true, Ordering::Relaxed);
             let path = self.path();
             self.disk.plan().failed_flushes.push(path);
+            let has_writer = self.disk.plan().has_writer;
             if !self.disk.is_killed()
+                && !has_writer
                 && let Ok(map) = self.inner.map(Access::Read)
             {
                 MemDisk::fail_writeback(&map);

@@ -384,7 +384,8 @@ class FollowerReport:
         is_in_sync: In a group, true if appends wait for it. Otherwise true if it counts toward
             `min_followers`.
         is_caught_up: True if its log has reached all records that any leader has acknowledged.
-        is_complete: True if it also lacks none of them because of a damaged or lost disk.
+        is_complete: True if it also lacks none of them because of a damaged or lost disk, and has
+            all cursors and the state.
         lag: Time since it last had the leader's whole log, in seconds.
     """
 
@@ -770,6 +771,19 @@ class ParkedMessage:
     position: int
 
 
+@dataclass(frozen=True, slots=True)
+class Place:
+    """The place of a copy of the map in the log.
+
+    Attributes:
+        next: The offset of the first record of changes that the copy may lack.
+        end: The log has all changes in the copy before this position.
+    """
+
+    next: int
+    end: int
+
+
 # The highest threshold in effect on a disk. Each level includes the lower ones.
 Pressure = Literal[
     "none",
@@ -959,6 +973,8 @@ class Replication:
         min_followers: The option `min_followers`.
         can_lead: False if the store lacks records, cursors or state that a leader needs, or its
             disk has failed or hangs.
+        stalled: Time for which successive reports have found its log writing without progress, in
+            seconds. It stops at half of `peer_timeout`.
         missing_bytes: The bytes of its log that are damaged, offline or lost. It fetches them from
             other nodes.
         fetched_bytes: The bytes that it has fetched in place of such ones since it was opened.
@@ -989,6 +1005,7 @@ class Replication:
     log_epoch: int
     min_followers: int
     can_lead: bool
+    stalled: float
     missing_bytes: int
     fetched_bytes: int
     is_poisoned: bool
@@ -1203,6 +1220,7 @@ _TIMES = {
     "last_store_ms": "last_store_time",
     "recent_flush_us": "recent_flush",
     "retention_ms": "retention",
+    "stalled_ms": "stalled",
     "store_ms": "store_time",
     "time_ms": "time",
     "to_ms": "to_time",

@@ -104,6 +104,7 @@ pub fn describe_file(
             element.add("position", read_acknowledged(disk, path)?.unwrap_or_default().get());
             vec![element]
         }
+        FileKind::Agent => vec![decode(whole("agent's file"), path, &read()?, agent)],
         FileKind::Policy => {
             let checked =
                 |element, bytes: &[u8]| Policy::is_intact(bytes).then(|| lines(element, bytes));
@@ -241,6 +242,11 @@ fn ancestry(mut element: Element, bytes: &[u8]) -> Option<Element> {
     if let Some(time_ms) = ancestry.time_ms {
         element.add("time_ms", time_ms);
     }
+    Some(element)
+}
+
+fn agent(mut element: Element, bytes: &[u8]) -> Option<Element> {
+    element.add("text", envelope::decode::<String>(Kind::Agent, bytes).ok()?);
     Some(element)
 }
 

@@ -230,6 +230,15 @@ impl Content {
         !self.unlogged.is_empty()
     }
 
+    /// Returns true if the log lacks changes even if it has this `group`.
+    pub(super) fn has_unlogged_besides(&self, group: &[Change]) -> bool {
+        if self.unlogged.is_empty() {
+            return false;
+        }
+        let logged: BTreeSet<&str> = group.iter().map(|(key, _)| key.as_str()).collect();
+        !logged.contains(EVERYTHING) && !self.unlogged_keys().all(|key| logged.contains(key))
+    }
+
     /// Returns true if the image only exceeds `len` bytes because it lists keys that were removed.
     pub(super) fn exceeds_by_removals(&self, len: usize) -> bool {
         self.least_image_bytes() <= len && len < self.image_bytes()

@@ -722,9 +722,8 @@ impl Journal {
         self.first_term.store(random_number() / 2 + 1, Ordering::Relaxed);
     }
 
-    /// Prepares for following a leader, durably. The log may have been truncated: other records of
-    /// changes will take those offsets, and the first of them replace the whole map. If the log has
-    /// no such record, the entries of the map are changes that the group never got.
+    /// Prepares for following a leader, durably. A map with changes that the log lacks, perhaps
+    /// after a truncation, is incomplete until it has got that of the leader.
     #[cfg(feature = "replication")]
     pub fn start_following(&self) -> Result<()> {
         if !self.is_usable() {
@@ -733,13 +732,18 @@ impl Journal {
         self.engine.index_appended()?;
         let next = next_offset(&self.engine);
         self.with(|state| {
+            state.has_leader = true;
             let moment = state.content.moment;
             if next == 0 && !state.content.values().is_empty() {
                 state.content = Content::default();
                 state.restart(Moment::default());
+                state.content.set_logged(0);
                 state.has_new_deletions = true;
-            } else if moment.next > next {
+            } else if moment.next > next || state.content.has_unlogged() {
+                let next = next.min(moment.next);
                 state.restart(Moment { next, ..moment });
+                state.content.apply(&mut (INCOMPLETE.to_owned(), Some(Vec::new())));
+                state.content.set_logged(next);
             } else if !state.file().has_room_for(0) {
                 // Creates the file before records fill the disk: none is deleted without it.
                 state.file().set_stale();
@@ -749,11 +753,11 @@ impl Journal {
         self.flush()
     }
 
-    /// Prepares for the first append of a leader. After a change of the leader, the whole map goes
-    /// to the log, because other nodes may have changes that this one never got.
+    /// Prepares for the first append of a leader. The whole map goes to the log if followers
+    /// `may_differ` without knowing it.
     /// Requires: [`Journal::follow`] has applied the whole log.
     #[cfg(feature = "replication")]
-    pub fn take_over(&self, is_new_leader: bool) -> Result<()> {
+    pub fn take_over(&self, may_differ: bool) -> Result<()> {
         if !self.is_usable() {
             return Ok(());
         }
@@ -764,22 +768,23 @@ impl Journal {
         let origin = (ORIGIN.to_owned(), Some(self.origin().to_be_bytes().to_vec()));
         let policy = (POLICY.to_owned(), Some(encode_policy(&self.engine)?));
         self.with(|state| {
+            state.has_leader = false;
             let mut changes = vec![origin, policy, (INCOMPLETE.to_owned(), None)];
             changes.retain(|(key, value)| state.content.values().get(key) != value.as_deref());
             state.write(&self.engine, &mut changes, true)
         })?;
-        if is_new_leader {
+        if may_differ {
             self.set_all_unlogged()?;
         }
         Ok(())
     }
 
-    /// Writes the whole map to the log, for those that lack its start. Returns the end of the log.
-    pub fn publish_all(&self) -> Result<Position> {
+    /// Writes the whole map to the log.
+    pub(super) fn publish_all(&self) -> Result<()> {
         if self.is_usable() {
             self.set_all_unlogged()?;
         }
-        self.publish()
+        self.publish().map(drop)
     }
 
     fn set_all_unlogged(&self) -> Result<()> {

@@ -14,8 +14,8 @@
 //! places in which it is saved. `state` keeps these in agreement, and `Journal` locks it.
 //! `exclusive` releases that lock while the whole map is written.
 //! `sizing` decides how long the file is. `image` writes it and `source` reads it in parts.
-//! `notices` tell followers which deleted topics to forget. A `seal` tells corruption from a torn
-//! end, and `remains` are the frames after it.
+//! `notices` tell followers which deleted topics to forget, and a `transfer` gives them the map. A
+//! `seal` tells corruption from a torn end, and `remains` are the frames after it.
 //!
 //! # Lock order
 //!
@@ -46,6 +46,8 @@ mod successor;
 #[cfg(test)]
 mod tests;
 mod topics;
+#[cfg(feature = "replication")]
+mod transfer;
 mod values;
 
 pub(crate) use content::Content;
@@ -67,4 +69,6 @@ pub(crate) use sizing::Claim;
 pub(crate) use snapshots::Snapshots;
 pub(crate) use state::{journal_path, needed_capacity};
 pub(crate) use topics::{EXPIRED, LIMITS, Limits, decode_expiration};
+#[cfg(feature = "replication")]
+pub(crate) use transfer::{Part, Place, Receiver, Sender};
 pub(crate) use values::Values;

@@ -86,7 +86,7 @@ impl Journal {
     }
 
     /// Removes all deletions if the log has skipped changes, in which their names may have begun
-    /// again. The leader's whole map follows. Requires: the log is empty.
+    /// again. A transfer of the leader's map follows. Requires: the log is empty.
     #[cfg(feature = "replication")]
     pub fn drop_outdated_deletions(&self) -> Result<()> {
         let engine = &self.engine;

@@ -20,8 +20,8 @@ use crate::journal::content::Content;
 use crate::journal::format::{Change, decode_changes, put_change};
 use crate::journal::values::Values;
 
-/// The key of an entry that marks a map which lacks changes. The next copy of a whole map removes
-/// it.
+/// The key of an entry that marks a map which lacks changes, or has some that the log lacks. The
+/// next copy of a whole map removes it.
 pub(super) const INCOMPLETE: &str = "$incomplete";
 
 /// The key of an entry that marks a map which has lost durable changes, until a repair.

@@ -143,7 +143,7 @@ impl Snapshots {
         {
             return Ok(());
         }
-        let outcome = log_checkpoint(engine, || self.journal.publish_all().map(drop));
+        let outcome = log_checkpoint(engine, || self.journal.publish_all());
         last.note_snapshot(engine);
         last.checkpoint_bytes = outcome?;
         Ok(())

@@ -68,6 +68,8 @@ pub(super) struct State {
     /// The engine has deletions for which the map has had no file.
     pub lacks_deletions: bool,
     pub unpublished: Unpublished,
+    /// The store has begun to follow, and has not led since. What it changes is its own affair.
+    pub has_leader: bool,
     /// The number of the active segment at the last [`State::save_after_roll`].
     saved_segment: u64,
     /// In a store opened read-only: how far the file was read.
@@ -443,6 +445,8 @@ impl State {
     pub fn catch_up(&mut self, engine: &Engine) -> Result<()> {
         let Self { content, before_gap, file, outgoing, incoming, has_new_deletions, .. } = self;
         let is_end_missing = engine.log().status().is(LogState::EndMissing);
+        // A node that has led must not forget the changes that its group never got.
+        let may_have_led = engine.log().acks().are_required() && !self.has_leader;
         let unpublished = &mut self.unpublished;
         let mut has_gap = false;
         incoming.read(engine, |group, next| {
@@ -461,18 +465,23 @@ impl State {
             if changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(EXPIRED)) {
                 *unpublished = Unpublished::QueuesAndFile;
             }
+            // A frame would count them as logged.
+            let keeps_unlogged = may_have_led && content.has_unlogged_besides(&changes);
             // The next flush writes the whole map, and reports what is wrong with the disk.
             if let Some(file) = file
                 && before_gap.is_none()
-                && !file.append(moment, &changes, changes.len()).unwrap_or(false)
+                && (keeps_unlogged
+                    || !file.append(moment, &changes, changes.len()).unwrap_or(false))
             {
                 file.set_stale();
                 engine.notifiers().flush.keep_active();
             }
             outgoing.clear();
             changes.iter_mut().for_each(|change| content.apply(change));
-            content.moment.position = position;
-            content.set_logged(next);
+            content.moment = moment;
+            if !keeps_unlogged {
+                content.set_logged(next);
+            }
         })
     }
 

@@ -14,6 +14,7 @@ use spanlog_engine::options::millis;
 use spanlog_engine::recovery::condemn_log;
 
 use crate::encoding::Bytes;
+use crate::journal::{Part, Place, Receiver};
 use crate::replication::acks::set_replicated;
 use crate::replication::compare::{find_difference, last_record};
 use crate::replication::copies::{may_be_damage, read_records};
@@ -44,6 +45,16 @@ struct Upstream<'a> {
     turn: u64,
     peer: Peer,
     status: Status,
+}
+
+/// How far the follower is in getting the leader's cursors and state.
+#[derive(Debug)]
+enum Transfer {
+    /// It needs none, or the leader cannot begin one.
+    None,
+    Receiving(Receiver),
+    /// It has all parts, and waits for the records that they reflect.
+    Received(Receiver),
 }
 
 /// Copies the log of the leader at `address`, until an error occurs or the role changes. `group` is
@@ -257,6 +268,37 @@ impl Upstream<'_> {
         Ok(journal.is_incomplete())
     }
 
+    /// Takes the next step of a transfer. That is short, because appends may wait for the next
+    /// fetch.
+    fn advance(&mut self, transfer: Transfer) -> Result<Transfer> {
+        let node = self.node;
+        match transfer {
+            Transfer::None => match self.peer.call::<Option<Place>>(Request::Map)? {
+                Some(place) => node.journal.receive(place).map(Transfer::Receiving),
+                None => Ok(Transfer::None),
+            },
+            Transfer::Receiving(mut receiver) => {
+                let Some(part) = self.peer.call::<Option<Part>>(Request::NextPart)? else {
+                    return self.advance(Transfer::Received(receiver));
+                };
+                match receiver.find(&part) {
+                    Some(bytes) => receiver.add(part, &bytes)?,
+                    None => receiver.add(part, self.peer.call::<Bytes>(Request::Entries)?.0)?,
+                }
+                Ok(Transfer::Receiving(receiver))
+            }
+            Transfer::Received(receiver) => {
+                let _changing = node.lock_in(self.turn)?;
+                node.engine.index_if_possible();
+                if node.engine.indexed() < receiver.end() {
+                    return Ok(Transfer::Received(receiver));
+                }
+                node.journal.install(receiver)?;
+                Ok(Transfer::None)
+            }
+        }
+    }
+
     /// Fetches records for as long as that works.
     fn copy(&mut self, port: Option<u16>) -> Result<()> {
         let node = self.node;
@@ -270,7 +312,6 @@ impl Upstream<'_> {
             port,
             position: log.flushed(),
             acknowledged: log.visible().end(),
-            lacks_journal: self.lacks_journal(true)?,
             lacks_records: false,
             wanted: Position::ZERO,
             is_short: false,
@@ -281,9 +322,13 @@ impl Upstream<'_> {
         let mut full_since = None;
         let mut lacks_end = node.member().lacks_end;
         let mut first_end = None;
+        let mut lacks_journal = self.lacks_journal(true)?;
+        let mut transfer = Transfer::None;
         loop {
-            fetch.lacks_records = node.state.lock().lacks_records;
-            if fetch.lacks_records {
+            fetch.lacks_records = lacks_journal || node.state.lock().lacks_records;
+            if matches!(transfer, Transfer::Receiving(_)) {
+                fetch.wait_ms = 0;
+            } else if fetch.lacks_records {
                 fetch.wait_ms = fetch.wait_ms.min(millis(HEALING_PAUSE));
             }
             let records: Records<'_> = self.peer.call(Request::Fetch(fetch))?;
@@ -310,7 +355,8 @@ impl Upstream<'_> {
             if is_stopped {
                 node.wait_while(FULL_PAUSE, |state| state.turn == self.turn);
             }
-            fetch.lacks_journal = self.lacks_journal(node.journal.is_incomplete())?;
+            transfer = if lacks_journal { self.advance(transfer)? } else { Transfer::None };
+            lacks_journal = self.lacks_journal(node.journal.is_incomplete())?;
             fetch.wanted = node.grants.wanted();
             fetch.is_short = engine.directories().shortage().is_short();
             // Each response wakes both nodes, so an idle leader sends as few as the timeout allows.

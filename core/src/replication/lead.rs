@@ -8,11 +8,11 @@ use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::checkpoint::OffsetTable;
 use spanlog_engine::index::condition::{WaitCondition, WaitTarget};
-use spanlog_engine::log::LogState;
 use spanlog_engine::read::Watcher;
 use spanlog_engine::record::is_system_topic;
 
 use crate::encoding::{Bytes, decode};
+use crate::journal::{Part, Place, Sender};
 use crate::replication::copies::{read_copy, read_for_follower};
 use crate::replication::epochs::is_restart_at;
 use crate::replication::followers::Follower;
@@ -34,8 +34,10 @@ const MAX_WAIT: Duration = Duration::from_secs(4);
 pub struct Session<'a> {
     node: &'a Node,
     address: SocketAddr,
-    /// The end of the last copy of the whole journal that was written for the follower.
-    journal_end: Position,
+    /// The turn in which the last [`Fetch`] was answered.
+    turn: Option<u64>,
+    /// The copy of the journal's map that the follower is fetching.
+    transfer: Option<Sender>,
     /// The end of the records that were sent last.
     sent_end: Position,
     /// That of the last [`Fetch`].
@@ -50,7 +52,8 @@ impl<'a> Session<'a> {
         Self {
             node,
             address,
-            journal_end: Position::ZERO,
+            turn: None,
+            transfer: None,
             sent_end: Position::ZERO,
             lacks_records: false,
             unsent_offsets: NextOffsets::new(),
@@ -79,9 +82,46 @@ impl<'a> Session<'a> {
                     send(stream, &self.fetch(&fetch, &mut Vec::new()))?;
                     continue;
                 }
+                Request::Map => {
+                    send(stream, &Result::<_>::Ok(self.begin_transfer()))?;
+                    continue;
+                }
+                Request::NextPart => {
+                    send(stream, &self.next_part())?;
+                    continue;
+                }
+                Request::Entries => self.transfer().map(|sender| sender.bytes().to_vec()),
             };
             send(stream, &bytes.as_deref().map(Bytes))?;
         }
+    }
+
+    /// See [`Request::Map`].
+    fn begin_transfer(&mut self) -> Option<Place> {
+        let node = self.node;
+        let turn = self.turn?;
+        // Until a leader has taken over, its map may lack the end of its log.
+        let is_leading = || node.state.lock().leading_turn() == Some(turn);
+        if !is_leading() {
+            return None;
+        }
+        let sent = node.journal.send();
+        let log_error = |error: &Error| log::debug!("cannot send the cursors and state: {error}");
+        let (sender, place) = sent.inspect_err(log_error).ok()?;
+        self.transfer = Some(sender);
+        is_leading().then_some(place)
+    }
+
+    /// See [`Request::NextPart`].
+    fn next_part(&mut self) -> Result<Option<Part>> {
+        let part = self.transfer()?.next_part();
+        self.transfer.take_if(|_| part.is_none());
+        Ok(part)
+    }
+
+    fn transfer(&mut self) -> Result<&mut Sender> {
+        let error = || Error::new(ErrorKind::Invalid, "no transfer of the state has begun");
+        self.transfer.as_mut().ok_or_else(error)
     }
 
     /// See [`Request::Offsets`].
@@ -122,10 +162,9 @@ impl<'a> Session<'a> {
         let name = fetch.store_id.to_string();
         self.lacks_records = fetch.lacks_records;
         self.acknowledge(turn, fetch.position, (fetch.incarnation, name), fetch.port)?;
-        let needs_journal = fetch.lacks_journal && fetch.acknowledged >= self.journal_end;
-        if needs_journal && !log.status().is(LogState::Following) {
-            self.journal_end = node.journal.publish_all()?;
-        }
+        self.turn = Some(turn);
+        // The copy would otherwise keep its memory.
+        self.transfer.take_if(|_| !fetch.lacks_records);
         let is_draining = self.note_room(fetch);
         let timeout = Duration::from_millis(fetch.wait_ms).min(MAX_WAIT);
         wait_for_records(node, fetch.position, fetch.acknowledged, timeout)?;

@@ -8,8 +8,8 @@
 //! tells the engine what its `followers` have (`acks`): only that is visible to readers. It also
 //! `grants` what they may delete, and they `forget` the topics that it does. `epochs` finds where
 //! two logs part, `healing` replaces damage by the `copies` of peers, and `master` and `slave`
-//! speak RocketMQ's HA protocol. Without the Cargo feature `replication`, only `assignment`,
-//! `membership` and `report` remain.
+//! speak RocketMQ's HA protocol. Without the Cargo feature `replication`, only `agent_file`,
+//! `assignment`, `membership` and `report` remain.
 //!
 //! # Lock order
 //!
@@ -19,6 +19,7 @@
 
 #[cfg(feature = "replication")]
 mod acks;
+mod agent_file;
 mod assignment;
 #[cfg(feature = "replication")]
 mod compare;
@@ -57,6 +58,7 @@ mod report;
 #[cfg(feature = "replication")]
 mod slave;
 
+pub use agent_file::{read_agent_file, write_agent_file};
 pub use assignment::{Assignment, NodeRole};
 #[cfg(feature = "replication")]
 pub use grants::Grants;

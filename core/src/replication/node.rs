@@ -138,21 +138,25 @@ impl NodeState {
         }
     }
 
-    /// Returns true if the log has been writing without progress for half of `peer_timeout`. A
-    /// leader whose disk hangs still has its lease and followers, so nothing else would replace it.
-    fn hangs(&mut self, log: &Log) -> bool {
+    /// Returns how long the log has been writing without progress, up to [`NodeState::hang_time`].
+    fn stalled(&mut self, log: &Log) -> Duration {
         let flushed = log.flushed();
-        let timeout = self.options.peer_timeout / 2;
         if !log.is_writing() {
             self.writing = None;
-            return false;
+            return Duration::ZERO;
         }
         let deadline = match self.writing {
             Some((position, deadline)) if position == flushed => deadline,
-            _ => Deadline::after(timeout),
+            _ => Deadline::after(self.hang_time()),
         };
         self.writing = Some((flushed, deadline));
-        deadline.remaining().is_zero()
+        self.hang_time().saturating_sub(deadline.remaining())
+    }
+
+    /// Returns the time after which a node cannot lead if its log makes no progress. A leader whose
+    /// disk hangs still has its lease and followers, so nothing else would replace it.
+    fn hang_time(&self) -> Duration {
+        self.options.peer_timeout / 2
     }
 }
 
@@ -349,7 +353,9 @@ impl Node {
             let text = "cannot lead: the store lacks changes of the cursors or of the state";
             return Err(Error::new(ErrorKind::Corrupt, text).at(engine.root()));
         }
-        self.journal.take_over(!is_restart)?;
+        // Without force, a follower has a part of this log, and knows if its map has anything else.
+        let is_elected = self.options().group.is_some() && !is_forced;
+        self.journal.take_over(!is_restart && !is_elected)?;
         (self.set_fenced)(false);
         // A follower must not become the leader with changes that this node never got.
         self.journal.step(engine.clock().now_ms());
@@ -464,7 +470,8 @@ impl Node {
         }
         let member = state.member();
         let flushed = self.flushed();
-        let can_write = self.check_log().is_ok() && !state.hangs(log);
+        let stalled = state.stalled(log);
+        let can_write = self.check_log().is_ok() && stalled < state.hang_time();
         let has_tail = !is_short && state.corrupt_tail.is_none_or(|at| at < log.visible().end());
         let is_whole = has_tail && !member.lacks_end && !self.journal.is_incomplete();
         let is_right = is_whole && report.diverged_at.is_none();
@@ -477,6 +484,7 @@ impl Node {
             log_epoch: epoch_at(&member.epochs, flushed).0.map_or(0, |epoch| epoch.number),
             min_followers: state.options.min_followers,
             can_lead: can_write && (is_right && has_segments || is_forced),
+            stalled_ms: millis(stalled),
             missing_bytes,
             fetched_bytes: state.fetched_bytes,
             is_poisoned: log.status().is(LogState::Poisoned),

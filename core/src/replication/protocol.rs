@@ -15,7 +15,7 @@ use crate::replication::network::{Network, Stream};
 
 /// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ
 /// master does not take it for an acknowledgement.
-pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x05";
+pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x06";
 
 /// Bytes of the log in one response, unless its first record is longer.
 pub const FETCH_BYTES: u64 = 1 << 20;
@@ -46,6 +46,13 @@ pub enum Request {
     Diverged(Position),
     /// Returns [`Records`].
     Fetch(Fetch),
+    /// Begins a transfer of the journal's map, after a [`Fetch`]. Returns its
+    /// [`Place`](crate::journal::Place), or `None` if the receiver cannot send it now.
+    Map,
+    /// Returns the next [`Part`](crate::journal::Part) of that map, or `None` after the last.
+    NextPart,
+    /// Returns the entries of that part as `Bytes`.
+    Entries,
 }
 
 /// A leader and its log.
@@ -74,9 +81,7 @@ pub struct Fetch {
     pub position: Position,
     /// What it knows to be acknowledged.
     pub acknowledged: Position,
-    /// It needs a copy of the whole journal, although it has applied all that is acknowledged.
-    pub lacks_journal: bool,
-    /// Earlier parts of its log are damaged or missing, and not healed yet.
+    /// Earlier parts of its log are damaged or missing, or its journal is incomplete.
     pub lacks_records: bool,
     /// See [`Grants::wanted`](crate::replication::Grants::wanted).
     pub wanted: Position,

@@ -60,6 +60,9 @@ pub struct Replication {
     /// False if the store lacks records, cursors or state that a leader needs, or its disk has
     /// failed or hangs.
     pub can_lead: bool,
+    /// Time for which successive reports have found its log writing without progress, in
+    /// milliseconds. It stops at half of `peer_timeout`.
+    pub stalled_ms: u64,
     /// The bytes of its log that are damaged, offline or lost. It fetches them from other nodes.
     pub missing_bytes: u64,
     /// The bytes that it has fetched in place of such ones since it was opened.
@@ -110,7 +113,8 @@ pub struct FollowerReport {
     pub is_in_sync: bool,
     /// True if its log has reached all records that any leader has acknowledged.
     pub is_caught_up: bool,
-    /// True if it also lacks none of them because of a damaged or lost disk.
+    /// True if it also lacks none of them because of a damaged or lost disk, and has all cursors
+    /// and the state.
     pub is_complete: bool,
     /// Time since it last had the leader's whole log, in milliseconds.
     pub lag_ms: u64,

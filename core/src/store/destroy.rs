@@ -64,7 +64,7 @@ pub fn discard_log(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Op
     };
     let directories = keep_usable(disk, &root, options, registry.as_mut())?;
     let _directory_locks = lock_directories(disk, &directories)?;
-    let mut kept = vec![FileKind::Lock, FileKind::Replication, FileKind::Saved];
+    let mut kept = vec![FileKind::Lock, FileKind::Replication, FileKind::Agent, FileKind::Saved];
     disk.make_dir(&private_dir(&root))?;
     // An interrupted call is then repeated.
     condemn_log(disk, &root)?;

@@ -22,7 +22,7 @@ use crate::cursor::{CursorState, decode_cursors};
 use crate::delay::ParkedSet;
 use crate::finding::{Finding, FindingKind};
 use crate::journal::{find_damage, is_intact, read_bytes, read_file, read_remaining_bytes};
-use crate::replication::read_membership;
+use crate::replication::{read_agent_file, read_membership};
 
 /// The end of the log, and the position and the store time of its last record.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +62,7 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Registry => drop(read_registry(disk, &survey.root)?),
         FileKind::Policy => drop(Policy::read::<EngineOptions>(disk, &survey.root)?),
         FileKind::Replication => drop(read_membership(disk, path)?),
+        FileKind::Agent => drop(read_agent_file(disk, &survey.root)?),
         FileKind::Deletions => {
             if let Some(bytes) = disk.read(path)? {
                 decode_deletions(&bytes, path)?;

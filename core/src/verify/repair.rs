@@ -20,7 +20,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
 use spanlog_engine::log::{can_fill, fill, resize, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
-use spanlog_engine::recovery::{Survey, can_renew, renew};
+use spanlog_engine::recovery::{Survey, can_finish_move, can_renew, finish_move, renew};
 
 use crate::cursor::decode_value;
 use crate::finding::{Finding, FindingKind};
@@ -72,6 +72,14 @@ pub enum RepairAction {
         /// The range of its segment, in positions of the log.
         range: Range<Position>,
     },
+    /// Completes the move of a segment whose new file has bad sectors, and sets the old file aside.
+    /// A second repair then renews it.
+    FinishMove {
+        /// The new file.
+        path: PathBuf,
+        /// The range of its segment, in positions of the log.
+        range: Range<Position>,
+    },
     /// Saves the bytes that a crash left after the end of the log, and truncates the log there.
     TruncateTail {
         /// The file in which the range begins.
@@ -106,6 +114,7 @@ impl RepairAction {
             Self::Abandon { .. } => "abandon",
             Self::Pad { .. } => "pad",
             Self::Renew { .. } => "renew",
+            Self::FinishMove { .. } => "finish_move",
             Self::TruncateTail { .. } => "truncate_tail",
             Self::RebuildQueues => "rebuild_queues",
             Self::RebuildKeys => "rebuild_keys",
@@ -125,6 +134,7 @@ impl RepairAction {
             | Self::RepairJournal { path } => (Some(path), None),
             Self::Pad { path, range }
             | Self::Renew { path, range }
+            | Self::FinishMove { path, range }
             | Self::TruncateTail { path, range } => (Some(path), Some(range.clone())),
             Self::Abandon { range } => (None, Some(range.clone())),
             _ => (None, None),
@@ -157,6 +167,9 @@ impl fmt::Display for RepairAction {
             Self::Renew { path, .. } => {
                 let path = path.display();
                 write!(f, "set {path} aside and replace it with a copy without its bad sectors")
+            }
+            Self::FinishMove { path, .. } => {
+                write!(f, "complete the move to {}, and set the old file aside", path.display())
             }
             Self::TruncateTail { path, range } => {
                 let count = bytes(range);
@@ -254,6 +267,9 @@ impl RepairPlan {
                 Some(segment) if can_renew(&survey, segment) => {
                     RepairAction::Renew { path, range: segment.base()..segment.end() }
                 }
+                Some(segment) if can_finish_move(&survey, segment) => {
+                    RepairAction::FinishMove { path, range: segment.base()..segment.end() }
+                }
                 _ => return self.unrepairable.push(finding.clone()),
             },
             FindingKind::TornTail => RepairAction::TruncateTail { path, range },
@@ -305,8 +321,8 @@ impl RepairPlan {
     /// Applies the plan, then opens and closes the store, which recovers it. Returns the files that
     /// contain the original bytes of everything that was removed or overwritten.
     ///
-    /// After a [`RepairAction::Resize`] or a [`RepairAction::Renew`] the store is not opened: run
-    /// another verification, which checks the records of the new file.
+    /// After a [`RepairAction::Resize`], [`RepairAction::Renew`] or [`RepairAction::FinishMove`]
+    /// the store is not opened: run another verification, which checks the new file.
     ///
     /// # Errors
     /// `Invalid` if records would be removed from the middle of a replicated log.
@@ -408,6 +424,11 @@ impl RepairPlan {
                 *has_new_segment |= old.is_some();
                 saved.extend(old);
             }
+            RepairAction::FinishMove { range, .. } => {
+                let segment = self.survey.snapshot.find(range.start).expect("it was planned");
+                saved.extend(finish_move(&self.survey, segment)?);
+                *has_new_segment = true;
+            }
             RepairAction::SetAside { path } => saved.push(set_aside(disk, path)?),
             RepairAction::Discard { path } => discard(disk, path)?,
             RepairAction::TruncateTail { range, .. } => saved.push(self.save(range)?),
@@ -473,6 +494,8 @@ fn order(action: &RepairAction) -> (u8, u64) {
         RepairAction::RepairJournal { .. } => (7, 0),
         RepairAction::RewriteRegistry => (8, 0),
         RepairAction::RewriteWatermarks => (9, 0),
+        // The other actions use the temporary name.
+        RepairAction::FinishMove { range, .. } => (10, range.start.get()),
     }
 }
 

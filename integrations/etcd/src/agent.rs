@@ -5,14 +5,16 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
+use spanlog::embedding::NodeRole;
 use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::internal::{agent_lock_path, start_thread, with_reserve};
 use spanlog::report::Replication;
 use spanlog::{Error, ErrorKind, Options, Result, Store};
 
 use crate::args::{EtcdArgs, invalid};
-use crate::decide::{Decider, Decision};
-use crate::keys::{NODES, Node, SEGMENT_SIZE, STATE, View};
+use crate::decide::{Decider, Decision, Identity, Stage, is_idle};
+use crate::keys::{Memory, NODES, Node, SEGMENT_SIZE, STATE, View};
+use crate::memory;
 use crate::session::Session;
 
 /// Time between two decisions.
@@ -20,12 +22,19 @@ const TICK: Duration = Duration::from_millis(50);
 
 /// Makes a store lead or follow as its group in etcd decides.
 ///
-/// Drop it before the store is closed. A leader then hands over, and the node leaves the group at
-/// once instead of when its lease ends.
+/// Drop it before the store is closed. A leader then hands over, the store stops to lead or follow,
+/// and the node leaves the group at once instead of when its lease ends.
 #[derive(Debug)]
 pub struct Agent {
-    stop: Sender<()>,
+    requests: Sender<Request>,
     thread: Option<JoinHandle<()>>,
+}
+
+/// What the thread of an agent is asked to do.
+enum Request {
+    /// It drops the sender when it has handed over, or cannot.
+    HandOver(Sender<()>),
+    Stop,
 }
 
 /// The state of the agent's thread.
@@ -34,6 +43,9 @@ struct Worker {
     options: Options,
     session: Session,
     decider: Decider,
+    disk: OsDisk,
+    /// The memory that the store has.
+    saved: Option<Memory>,
     name: String,
     lease: Duration,
     start: Instant,
@@ -64,33 +76,49 @@ impl Agent {
             outcome => outcome?,
         };
         let mut options = options.clone();
-        let address = join(&store, &options)?.address.unwrap_or_default();
+        let report = join(&store, &options)?;
+        let address = report.address.unwrap_or_default();
         // The next owner of the store must use the same port, even if the system has chosen it.
         options.peer_listen = address.parse().ok();
         let name = args.advertise.clone().unwrap_or(address);
+        let saved = memory::load(&disk, store.root());
+        let memory = saved.clone().unwrap_or(Memory { store: report.incarnation, group: None });
+        let site = memory::site(store.root(), memory.store)?;
+        let identity = Identity { name: name.clone(), site, client_address };
         let worker = Worker {
             session: Session::start(args, Some(group))?,
-            decider: Decider::new(name.clone(), client_address, args.lease.as_millis() as u64),
+            decider: Decider::new(identity, memory, args.lease.as_millis() as u64),
+            disk,
+            saved,
             store: Arc::clone(&store),
             options,
             name,
             lease: args.lease,
             start: Instant::now(),
         };
-        let (stop, stopped) = mpsc::channel();
+        let (requests, received) = mpsc::channel();
         let thread = start_thread("agent", move || {
-            worker.run(&stopped);
+            worker.run(&received);
             drop(lock);
         });
         let thread = thread.map_err(|error| Error::io("start the agent", store.root(), error))?;
-        Ok(Self { stop, thread: Some(thread) })
+        Ok(Self { requests, thread: Some(thread) })
+    }
+
+    /// Hands over if the node leads and another one can, and waits for that for about a lease at
+    /// most. The node then follows without ever taking over, and no client is sent to it.
+    pub fn hand_over(&self) {
+        let (sender, receiver) = mpsc::channel();
+        // This fails only if the thread has panicked, which it has reported.
+        let _ = self.requests.send(Request::HandOver(sender));
+        let _ = receiver.recv();
     }
 }
 
 impl Drop for Agent {
     fn drop(&mut self) {
         // Both fail only if the thread has panicked, which it has reported.
-        let _ = self.stop.send(());
+        let _ = self.requests.send(Request::Stop);
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
@@ -111,37 +139,46 @@ fn join(store: &Store, options: &Options) -> Result<Replication> {
 }
 
 impl Worker {
-    fn run(mut self, stopped: &Receiver<()>) {
+    fn run(mut self, requests: &Receiver<Request>) {
         let mut last_problem = None;
-        while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+        loop {
+            match requests.recv_timeout(TICK) {
+                Ok(Request::HandOver(_done)) => self.reach(Stage::Yielding),
+                Ok(Request::Stop) | Err(RecvTimeoutError::Disconnected) => break,
+                Err(RecvTimeoutError::Timeout) => {}
+            }
             let problem = self.step().err().map(|error| error.to_string());
             if let Some(problem) = problem.as_ref().filter(|_| problem != last_problem) {
                 log::warn!("cannot give the store its role: {problem}");
             }
             last_problem = problem;
         }
-        self.decider.is_stopping = true;
+        self.reach(Stage::Stopping);
+        self.session.revoke();
+    }
+
+    /// Makes the decisions that a new `stage` requires.
+    fn reach(&mut self, stage: Stage) {
+        self.decider.advance(stage);
         let start = Instant::now();
         while self.step().unwrap_or(false) && start.elapsed() < self.lease {
             sleep(TICK);
         }
-        self.session.revoke();
     }
 
-    /// Makes and applies one decision. Returns true if it was to change the group.
+    /// Makes and applies one decision. Returns true if it was to change the group, or to end the
+    /// role of the store.
     fn step(&mut self) -> Result<bool> {
-        let mut view = self.session.view();
+        let view = self.session.view();
         let report = join(&self.store, &self.options)?;
         let lease = self.session.keep_lease();
-        if let Some(view) = &mut view {
-            // A late write for an earlier owner of the store is not another node with this name.
-            view.nodes
-                .retain(|_, node| node.lease != lease || node.incarnation == report.incarnation);
-        }
         let now_ms = self.start.elapsed().as_millis() as u64;
         let Decision { assignment, swap, node } =
             self.decider.decide(view.as_ref(), &report, now_ms);
+        let role = assignment.as_ref().map(|assignment| &assignment.role);
+        let ends_role = matches!(role, Some(NodeRole::Waiting { .. })) && !is_idle(&report);
         // A store that fails must still be able to give up its leadership.
+        let saved = self.save_memory();
         let assigned = assignment.map_or(Ok(()), |assignment| self.store.assign(&assignment));
         let Some(view) = view else { return assigned.map(|()| false) };
         if let Some(group) = &swap
@@ -153,12 +190,25 @@ impl Worker {
         if let Some(node) = node.filter(|_| lease != 0) {
             self.publish(&view, &Node { lease, ..node });
         }
-        assigned.map(|()| swap.is_some())
+        assigned.and(saved).map(|()| swap.is_some() || ends_role)
+    }
+
+    fn save_memory(&mut self) -> Result<()> {
+        let memory = self.decider.memory();
+        if self.saved.as_ref() != Some(memory) {
+            memory::save(&self.disk, self.store.root(), memory)?;
+            self.saved = Some(memory.clone());
+        }
+        Ok(())
     }
 
     fn publish(&self, view: &View, node: &Node) {
-        if view.nodes.get(&self.name) != Some(node) {
-            self.session.put(&format!("{NODES}{}", self.name), node, node.lease);
+        let key = format!("{NODES}{}", self.name);
+        match view.nodes.get(&self.name) {
+            // Another node with this name may be starting too.
+            None => drop(self.session.swap(&key, 0, node, node.lease)),
+            Some(known) if known != node => self.session.put(&key, node, node.lease),
+            Some(_) => {}
         }
         let known = view.segment_size.unwrap_or(0);
         if known == 0 || view.group.as_ref().is_some_and(|group| group.leader == self.name) {

@@ -13,7 +13,10 @@ use spanlog::embedding::{Assignment, NodeRole};
 use spanlog::report::ReplicationState::Leading;
 use spanlog::report::{FollowerReport, Promotion, Replication};
 
-use crate::keys::{Group, Node, Progress, View};
+use crate::doubt::{Doubt, OUTDATED, is_outdated};
+use crate::election::{best, elect, needs_election};
+use crate::keys::{Group, Memory, Node, Progress, View};
+use crate::pace::{Paces, connected};
 
 /// The lag up to which a follower may join the set, and the time that a member has to connect.
 const PROMPT_MS: u64 = 500;
@@ -21,9 +24,6 @@ const PROMPT_MS: u64 = 500;
 /// An incarnation that never connects. A leader waits for it while the key has too few members,
 /// because an election would not ask the other nodes for what they have acknowledged.
 const NOBODY: u64 = 1;
-
-const OUTDATED: &str = "etcd lacks the epoch that this node knows: check --etcd and --etcd-prefix; \
-                        if etcd has lost data, promote the node with the longest log by force";
 
 /// What the agent has to do, in this order.
 #[derive(Debug, Default)]
@@ -39,18 +39,40 @@ pub struct Decision {
 /// Decides for one node.
 #[derive(Clone, Debug)]
 pub struct Decider {
-    name: String,
-    client_address: Option<String>,
+    identity: Identity,
+    /// The agent saves this before it applies a decision.
+    memory: Memory,
+    doubt: Doubt,
     /// The lag from which a follower has failed. The rest of the lease is for replacing it.
     patience_ms: u64,
-    /// The last incarnation of this node that etcd has had.
-    registered: u64,
     leadership: Option<Leadership>,
     /// The revision that the last swap of this node expects. It may still succeed until the key has
     /// a later one, whatever etcd has answered.
     swap_revision: Option<i64>,
-    /// Makes a leader hand over, and keeps other nodes from taking over.
-    pub is_stopping: bool,
+    /// Likewise for a swap of an earlier agent of the store.
+    first_revision: Option<i64>,
+    stage: Stage,
+}
+
+/// How a node appears to others.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    pub name: String,
+    /// See [`Node::site`].
+    pub site: String,
+    pub client_address: Option<String>,
+}
+
+/// How far a node is on its way out of the group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    Running,
+    /// It hands over if it leads, and does not take over.
+    Yielding,
+    /// It then also stops to acknowledge records.
+    Stopping,
+    /// It may have told the group where its log ends, and never takes a role again.
+    Stopped,
 }
 
 /// What a leader remembers of its epoch.
@@ -60,6 +82,9 @@ struct Leadership {
     assignment: Assignment,
     /// The followers that appends wait for, and when each was last connected.
     awaited: BTreeMap<u64, u64>,
+    /// The followers in all states since the last one that enough members remember.
+    recent: BTreeSet<u64>,
+    paces: Paces,
 }
 
 /// The input of a decision.
@@ -71,16 +96,26 @@ struct Facts<'a> {
 }
 
 impl Decider {
-    pub fn new(name: String, client_address: Option<String>, lease_ms: u64) -> Self {
+    pub fn new(identity: Identity, memory: Memory, lease_ms: u64) -> Self {
         Self {
-            name,
-            client_address,
+            identity,
+            memory,
+            doubt: Doubt::default(),
             patience_ms: lease_ms * 2 / 3,
-            registered: 0,
             leadership: None,
             swap_revision: None,
-            is_stopping: false,
+            first_revision: None,
+            stage: Stage::Running,
         }
+    }
+
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    /// Continues with a later `stage`.
+    pub fn advance(&mut self, stage: Stage) {
+        self.stage = self.stage.max(stage);
     }
 
     /// Decides from a report that is newer than the view. There is no view while etcd is down.
@@ -94,27 +129,41 @@ impl Decider {
         };
         // An earlier agent of the store may have sent one.
         self.swap_revision.get_or_insert(view.revision);
-        let node = self.describe(view, report);
+        self.first_revision.get_or_insert(view.revision);
+        let lost = self.remember(view, report);
+        let round = self.doubt.next_round(view, lost.is_some());
+        if self.is_copy(view, round) {
+            // The incarnation alone may be what the first identity was taken from.
+            self.memory.store = self.memory.store.wrapping_add(report.incarnation);
+        }
+        let node = self.describe(view, report, round);
+        let name = &self.identity.name;
         let mut view = view.clone();
-        match view.nodes.get_mut(&self.name) {
-            Some(known) if known.incarnation == node.incarnation => {
-                self.registered = node.incarnation;
-                *known = node.clone();
+        match view.nodes.get(name) {
+            Some(holder) if holder.incarnation == node.incarnation => {
+                view.nodes.insert(name.clone(), node.clone());
             }
-            // The later of two nodes keeps the name: usually it has replaced the other.
-            Some(_) if self.registered == node.incarnation => {
+            Some(holder) if !may_replace(&view, name, &node, holder) => {
                 self.leadership = None;
-                return wait(report, format!("another node has the address {}", self.name));
+                return wait(report, format!("another node has the address {name}"));
             }
             _ => {}
         }
-        let mut decision = self.select_role(Facts { view: &view, report, now_ms });
+        let facts = Facts { view: &view, report, now_ms };
+        let mut decision = match lost {
+            // The store keeps its role meanwhile, as it does without etcd.
+            Some(group) => Decision { swap: Some(group), ..Decision::default() },
+            None => self.decide_with_state(facts),
+        };
         // If each node lacks a part of the log, they have to heal before one of them can lead.
         if let Some(Assignment { role: NodeRole::Waiting { .. }, peers, .. }) =
             &mut decision.assignment
         {
             for (name, other) in &view.nodes {
-                if *name != self.name && other.group_id != 0 && other.group_id == report.group_id {
+                if *name != self.identity.name
+                    && other.group_id != 0
+                    && other.group_id == report.group_id
+                {
                     peers.push(name.clone());
                 }
             }
@@ -125,14 +174,48 @@ impl Decider {
         Decision { node: Some(node), ..decision }
     }
 
-    fn describe(&self, view: &View, report: &Replication) -> Node {
+    /// Remembers the state in etcd. Returns the remembered one instead if etcd has lost it.
+    fn remember(&mut self, view: &View, report: &Replication) -> Option<Group> {
+        let known = self.memory.group.as_ref();
+        let Some(group) = &view.group else {
+            return known.filter(|known| known.group_id == report.group_id).cloned();
+        };
+        if known.is_some_and(|known| known.supersedes(group)) {
+            return known.cloned();
+        }
+        if [0, group.group_id].contains(&report.group_id) && known != Some(group) {
+            self.memory.group = Some(group.clone());
+        }
+        None
+    }
+
+    /// Returns true if a node that has answered this `round` has a better claim to the identity of
+    /// the store, because one of them has a copy of the other's disk.
+    fn is_copy(&self, view: &View, round: u64) -> bool {
+        let Identity { name, site, .. } = &self.identity;
+        let store = self.memory.store;
+        let is_listed =
+            |name| view.group.as_ref().is_some_and(|group| group.stores.get(name) == Some(&store));
+        view.nodes.iter().any(|(other, node)| {
+            let is_twin = node.store == store && node.site != *site && node.round >= round;
+            is_twin && (is_listed(other), other) > (is_listed(name), name)
+        })
+    }
+
+    fn describe(&self, view: &View, report: &Replication, round: u64) -> Node {
         let is_electing = view.group.as_ref().is_none_or(|group| needs_election(view, group));
+        // A leader that is leaving stays until it has chosen its successor.
+        let is_staying = self.stage == Stage::Running || self.leadership.is_some();
         Node {
             incarnation: report.incarnation,
-            client_address: self.client_address.clone(),
+            store: self.memory.store,
+            site: self.identity.site.clone(),
+            client_address: self.identity.client_address.clone().filter(|_| is_staying),
             group_id: report.group_id,
             epoch: report.epoch,
-            can_lead: report.can_lead,
+            version: self.memory.group.as_ref().map_or(0, |group| group.version),
+            round,
+            can_lead: report.can_lead && is_staying,
             is_full: report.is_full,
             wants_to_lead: report.promotion == Promotion::Planned,
             progress: is_electing.then(|| progress(report)),
@@ -140,31 +223,70 @@ impl Decider {
         }
     }
 
-    fn select_role(&mut self, facts: Facts<'_>) -> Decision {
+    /// Selects the role. Only force changes a state that may not be the latest one.
+    fn decide_with_state(&mut self, facts: Facts<'_>) -> Decision {
+        let Facts { view, report, .. } = facts;
+        let Some(group) = &view.group else { return self.select_role(facts, false) };
+        let is_latest = self.doubt.is_resolved(view, group, report);
+        let mut decision = self.select_role(facts, is_latest);
+        let Some(next) = decision.swap.as_mut().filter(|next| *next != group) else {
+            return decision;
+        };
+        next.version = next.version.max(group.version).saturating_add(1);
+        next.forget_former();
+        if is_latest || next.forced_epoch > group.forced_epoch {
+            return decision;
+        }
+        if next.leader != self.identity.name || next.epoch == group.epoch {
+            return Decision { swap: None, ..decision };
+        }
+        let names: Vec<&str> = group.stores.keys().map(String::as_str).collect();
+        wait(report, format!("most of the nodes {} must confirm etcd's state", names.join(", ")))
+    }
+
+    fn select_role(&mut self, facts: Facts<'_>, is_latest: bool) -> Decision {
         let Facts { view, report, .. } = facts;
         let is_mine = |group: &Group| {
             report.group_id == group.group_id || report.group_id == 0 && report.epoch <= group.epoch
         };
         let current =
             view.group.as_ref().filter(|group| is_mine(group) && group.epoch >= report.epoch);
-        if let Some(group) = current
-            && group.leader == self.name
-            && group.has(&self.name, report.incarnation)
+        let joined = current.filter(|group| group.has(&self.identity.name, report.incarnation));
+        let led = joined.filter(|group| group.leader == self.identity.name);
+        if self.stage == Stage::Stopping
+            && led.zip(self.leadership.as_ref()).is_none_or(|(group, leadership)| {
+                self.planned_successor(facts, group, leadership).is_none()
+            })
         {
+            self.stage = Stage::Stopped;
+        }
+        if self.stage == Stage::Stopped {
+            self.leadership = None;
+            return stop(report, joined);
+        }
+        if let Some(next) = joined.and_then(|group| self.revoke_stop(facts, group)) {
+            return Decision { swap: Some(next), ..Decision::default() };
+        }
+        if let Some(group) = led {
             return self.lead(facts, group);
         }
         self.leadership = None;
-        let may_lead =
-            report.can_lead && !self.is_stopping && view.has(&self.name, report.incarnation);
+        let is_registered = view.has(&self.identity.name, report.incarnation);
+        let may_lead = report.can_lead && self.stage == Stage::Running && is_registered;
         if view.group.as_ref().is_some_and(|group| !is_mine(group)) {
             return wait(report, "the store belongs to another group");
         }
         // Force must not take acknowledged messages from a group that needs no help.
         let is_needless = view.group.as_ref().is_some_and(|group| {
-            group.is_quorum(view.heirs(group).count()) && !group.has(&self.name, report.incarnation)
+            group.is_quorum(view.heirs(group).count())
+                && !group.has(&self.identity.name, report.incarnation)
         });
         if may_lead && report.promotion == Promotion::Forced && !is_needless {
-            return Decision { swap: Some(self.force(facts, current)), ..Decision::default() };
+            let next = match joined.filter(|group| is_latest && !is_outdated(view, group)) {
+                Some(group) => succeed(view, group, &self.identity.name),
+                None => self.alone(facts),
+            };
+            return Decision { swap: Some(next), ..Decision::default() };
         }
         let decision = match current {
             Some(group) => self.follow(facts, group),
@@ -174,6 +296,16 @@ impl Decider {
         Decision { swap: decision.swap.filter(|_| may_lead), ..decision }
     }
 
+    /// Returns the state that has to replace `group` before a member that an earlier agent may have
+    /// stopped takes a role again. That agent's swap may still be under way.
+    fn revoke_stop(&self, facts: Facts<'_>, group: &Group) -> Option<Group> {
+        let Facts { view, report, .. } = facts;
+        let mut next = group.clone();
+        let has_stopped = next.stopped.remove(&report.incarnation).is_some();
+        let may_stop_late = is_idle(report) && self.first_revision == Some(view.revision);
+        (has_stopped || may_stop_late).then_some(next)
+    }
+
     /// Elects the first leader.
     fn found(&self, facts: Facts<'_>) -> Decision {
         let Facts { view, report, .. } = facts;
@@ -181,22 +313,13 @@ impl Decider {
             return wait(report, OUTDATED);
         }
         let needed = report.min_followers as usize + 1;
-        let has_won = view.nodes.len() >= needed && best(view, |_| true) == Some(&self.name);
+        let has_won =
+            view.nodes.len() >= needed && best(view, |_| true) == Some(&self.identity.name);
         let reason = match view.nodes.len() {
             count if count < needed => format!("a new group needs {needed} nodes, and has {count}"),
             _ => "the first leader is being elected".to_owned(),
         };
         Decision { swap: has_won.then(|| self.alone(facts)), ..wait(report, reason) }
-    }
-
-    fn force(&self, facts: Facts<'_>, current: Option<&Group>) -> Group {
-        let Facts { view, report, .. } = facts;
-        let is_safe =
-            |group: &&Group| group.has(&self.name, report.incarnation) && !is_outdated(view, group);
-        match current.filter(is_safe) {
-            Some(group) => succeed(view, group, &self.name),
-            None => self.alone(facts),
-        }
     }
 
     /// Returns a group in which the log of this node is the truth.
@@ -210,10 +333,13 @@ impl Decider {
         Group {
             group_id,
             epoch,
+            version: view.nodes_of(group_id).map(|(_, node)| node.version).max().unwrap_or(0),
             forced_epoch: if report.promotion == Promotion::Forced { epoch } else { 0 },
-            leader: self.name.clone(),
-            client_address: self.client_address.clone(),
-            in_sync: BTreeMap::from([(self.name.clone(), report.incarnation)]),
+            leader: self.identity.name.clone(),
+            client_address: self.identity.client_address.clone(),
+            in_sync: BTreeMap::from([(self.identity.name.clone(), report.incarnation)]),
+            stores: BTreeMap::from([(self.identity.name.clone(), self.memory.store)]),
+            stopped: BTreeMap::new(),
             known: view.group.as_ref().map(|group| group.known.clone()).unwrap_or_default(),
             min_followers: report.min_followers,
             floor: progress(report),
@@ -223,23 +349,23 @@ impl Decider {
     /// Follows the leader, and replaces it if it has failed.
     fn follow(&self, facts: Facts<'_>, group: &Group) -> Decision {
         let Facts { view, report, .. } = facts;
-        let takeover = || succeed(view, group, &self.name);
+        let takeover = || succeed(view, group, &self.identity.name);
         if needs_election(view, group) {
             return match elect(view, group) {
                 Ok(name) => Decision {
-                    swap: (*name == self.name).then(takeover),
+                    swap: (*name == self.identity.name).then(takeover),
                     ..wait(report, format!("{name} is being elected"))
                 },
                 Err(reason) => wait(report, reason),
             };
         }
         let heirs = || view.heirs(group);
-        let is_next = heirs().any(|(name, _)| *name == self.name)
+        let is_next = heirs().any(|(name, _)| *name == self.identity.name)
             && heirs().all(|(name, node)| *name != group.leader && node.is_full >= report.is_full)
             // Otherwise this would only stop nodes that work without etcd.
             && group.is_quorum(view.nodes_of(group.group_id).count())
             && !is_outdated(view, group);
-        if group.leader == self.name {
+        if group.leader == self.identity.name {
             return wait(report, "this node has led before its restart, and waits for a successor");
         }
         let name = group.client_address.as_ref().unwrap_or(&group.leader).clone();
@@ -251,7 +377,7 @@ impl Decider {
 
     fn peers(&self, view: &View, group: &Group) -> Vec<String> {
         let names = view.nodes_of(group.group_id).map(|(name, _)| name.clone());
-        names.filter(|name| *name != self.name).collect()
+        names.filter(|name| *name != self.identity.name).collect()
     }
 
     /// Keeps the set up to date, and hands over if another node should lead.
@@ -264,11 +390,13 @@ impl Decider {
             _ if may_swap_late && report.epoch == group.epoch => {
                 return Decision { swap: Some(group.clone()), ..Decision::default() };
             }
-            _ => Leadership::new(group, report, now_ms),
+            _ => Leadership::new(group, report, self.patience_ms, now_ms),
         };
-        let mut wanted = followers(group);
+        leadership.observe(facts, group);
+        let mut wanted = leadership.recent.clone();
+        let too_slow = leadership.too_slow(report, group);
         let others = view.nodes.values().map(|node| node.incarnation);
-        wanted.extend(others.filter(|&incarnation| is_prompt(report, incarnation)));
+        wanted.extend(others.filter(|node| is_prompt(report, *node) && !too_slow.contains(node)));
         if !may_swap_late {
             leadership.awaited.retain(|incarnation, _| wanted.contains(incarnation));
         }
@@ -296,7 +424,7 @@ impl Decider {
         }
         let mut decision =
             Decision { assignment: Some(leadership.assign()), ..Decision::default() };
-        if let Some(name) = self.planned_successor(facts, group) {
+        if let Some(name) = self.planned_successor(facts, group, &leadership) {
             decision = wait(report, format!("{name} is taking over"));
             decision.swap = Some(succeed(view, &next, name));
         } else if let Some(name) = self.rescuer(facts, group, &leadership) {
@@ -317,12 +445,16 @@ impl Decider {
     ) -> Group {
         let Facts { view, report, now_ms } = facts;
         let mut next = Group { min_followers: report.min_followers, ..group.clone() };
+        next.stores.insert(self.identity.name.clone(), self.memory.store);
+        let too_slow = leadership.too_slow(report, group);
         for (name, node) in &view.nodes {
             let is_ready = |follower: &FollowerReport| {
                 follower.is_in_sync && follower.is_caught_up && follower.lag_ms <= PROMPT_MS
             };
-            if connected(report, node.incarnation).is_some_and(is_ready) {
-                next.in_sync.insert(name.clone(), node.incarnation);
+            if connected(report, node.incarnation).is_some_and(is_ready)
+                && !too_slow.contains(&node.incarnation)
+            {
+                next.admit(view, name);
             }
         }
         next.known.extend(next.in_sync.keys().cloned());
@@ -331,9 +463,12 @@ impl Decider {
             None => leadership.absence_ms(incarnation, now_ms) <= PROMPT_MS,
         };
         let is_registered = |name: &str, incarnation| view.has(name, incarnation);
-        for is_kept in [&is_alive as &dyn Fn(&str, u64) -> bool, &is_registered] {
+        let keeps_pace = |_: &str, incarnation| !too_slow.contains(&incarnation);
+        for is_kept in [&is_alive as &dyn Fn(&str, u64) -> bool, &is_registered, &keeps_pace] {
             let mut kept = next.in_sync.clone();
-            kept.retain(|name, incarnation| *name == self.name || is_kept(name, *incarnation));
+            kept.retain(|name, incarnation| {
+                *name == self.identity.name || is_kept(name, *incarnation)
+            });
             // Unless appends resume, a smaller set only has fewer nodes that can take over.
             let prompt = kept.values().filter(|&&incarnation| is_prompt(report, incarnation));
             if next.is_quorum(prompt.count() + 1) {
@@ -344,12 +479,21 @@ impl Decider {
     }
 
     /// Returns the member that leads next although this node could continue.
-    fn planned_successor<'a>(&self, facts: Facts<'a>, group: &'a Group) -> Option<&'a String> {
+    fn planned_successor<'a>(
+        &self,
+        facts: Facts<'a>,
+        group: &'a Group,
+        leadership: &Leadership,
+    ) -> Option<&'a String> {
         let Facts { view, report, .. } = facts;
-        let is_better = |node: &Node| node.wants_to_lead || report.is_full && !node.is_full;
+        let is_too_slow = leadership.too_slow(report, group).contains(&report.incarnation);
+        let is_better = |node: &Node| {
+            let is_faster = is_too_slow && leadership.paces.is_swift(report, node.incarnation);
+            node.wants_to_lead || (report.is_full || is_faster) && !node.is_full
+        };
         let heirs = view.heirs(group).filter(|(name, node)| {
             let is_due = is_better(node) && is_prompt(report, node.incarnation);
-            **name != self.name && (is_due || self.is_stopping)
+            **name != self.identity.name && (is_due || self.stage != Stage::Running)
         });
         let rank = |node: &Node| (is_prompt(report, node.incarnation), !node.is_full);
         heirs.max_by_key(|(_, node)| (node.wants_to_lead, rank(node))).map(|(name, _)| name)
@@ -364,7 +508,7 @@ impl Decider {
     ) -> Option<&'a String> {
         let Facts { view, report, now_ms } = facts;
         let delay_ms = |&incarnation: &u64| match connected(report, incarnation) {
-            Some(follower) => follower.lag_ms,
+            Some(follower) => leadership.paces.stalled_ms(follower),
             None => leadership.absence_ms(incarnation, now_ms),
         };
         // Otherwise slow machines would hand over again and again before any follower connects.
@@ -376,17 +520,41 @@ impl Decider {
             return None;
         }
         let heirs = view.heirs(group).filter(|(name, node)| {
-            **name != self.name && !node.is_full && !is_prompt(report, node.incarnation)
+            **name != self.identity.name && !node.is_full && !is_prompt(report, node.incarnation)
         });
         // The next name, so that all members get a turn.
-        heirs.map(|(name, _)| name).min_by_key(|&name| (*name < self.name, name))
+        heirs.map(|(name, _)| name).min_by_key(|&name| (*name < self.identity.name, name))
     }
 }
 
 impl Leadership {
-    fn new(group: &Group, report: &Replication, now_ms: u64) -> Self {
+    fn new(group: &Group, report: &Replication, patience_ms: u64, now_ms: u64) -> Self {
         let awaited = followers(group).into_iter().map(|incarnation| (incarnation, now_ms));
-        Self { assignment: assignment(group, report), awaited: awaited.collect() }
+        Self {
+            assignment: assignment(group, report),
+            awaited: awaited.collect(),
+            recent: BTreeSet::new(),
+            paces: Paces::new(patience_ms, now_ms),
+        }
+    }
+
+    fn observe(&mut self, facts: Facts<'_>, group: &Group) {
+        let Facts { view, report, now_ms } = facts;
+        let members = followers(group);
+        let remembers =
+            |node: &&Node| members.contains(&node.incarnation) && node.version == group.version;
+        if group.is_quorum(view.nodes.values().filter(remembers).count() + 1) {
+            self.recent.clear();
+        }
+        self.recent.extend(&members);
+        let is_running = |member| view.nodes.values().any(|node| node.incarnation == member);
+        self.paces.observe(report, &members, is_running, now_ms);
+    }
+
+    /// Returns the slow nodes, if enough members are much faster. Otherwise nothing would be won.
+    fn too_slow(&self, report: &Replication, group: &Group) -> BTreeSet<u64> {
+        let swift = group.in_sync.values().filter(|&&member| self.paces.is_swift(report, member));
+        if group.is_quorum(swift.count()) { self.paces.slow().collect() } else { BTreeSet::new() }
     }
 
     fn assign(&self) -> Assignment {
@@ -399,69 +567,36 @@ impl Leadership {
     }
 }
 
-/// Returns true if the registered nodes have all acknowledged records, given that the caller, which
-/// is not registered, has a wrong disk. Either a member has not restarted, or one of
-/// `min_followers` others is right.
-pub fn has_whole_log(view: &View, group: &Group) -> bool {
-    if is_outdated(view, group) {
-        return false;
-    }
-    let is_valid = |node: &&Node| {
-        node.can_lead && node.group_id == group.group_id && node.progress >= Some(group.floor)
+/// Returns true if `node` may take the key with its `name` from the `holder`. That has ended if it
+/// had the same site. Otherwise the one that matters more to the group keeps the name, and the
+/// earlier of two equal ones.
+fn may_replace(view: &View, name: &str, node: &Node, holder: &Node) -> bool {
+    let rank = |node: &Node| match &view.group {
+        Some(group) => (group.has(name, node.incarnation), node.group_id == group.group_id),
+        None => (false, node.group_id != 0),
     };
-    let members = group.in_sync.keys().filter_map(|name| view.nodes.get(name));
-    let valid = members.filter(is_valid).count();
-    view.heirs(group).next().is_some() || valid >= group.min_followers.max(1) as usize
+    node.site == holder.site || rank(node) > rank(holder)
 }
 
-/// Returns true if etcd was restored from a backup, so that its epochs would be used twice.
-fn is_outdated(view: &View, group: &Group) -> bool {
-    view.nodes.values().any(|node| node.group_id == group.group_id && node.epoch > group.epoch)
+/// Ends the role of a node. A member then tells its `group` where its log ends. The leader waits
+/// for it, so no record after that is acknowledged while it is a member.
+fn stop(report: &Replication, group: Option<&Group>) -> Decision {
+    let mut decision = wait(report, "the node is stopping");
+    if let Some(group) = group
+        && is_idle(report)
+        && report.can_lead
+        && !group.stopped.contains_key(&report.incarnation)
+    {
+        let mut next = group.clone();
+        next.stopped.insert(report.incarnation, progress(report));
+        decision.swap = Some(next);
+    }
+    decision
 }
 
-/// Returns true if no member can take over, and one has restarted. The leader waits for its old
-/// incarnation, so the acknowledged part of the log cannot grow during the election.
-fn needs_election(view: &View, group: &Group) -> bool {
-    let has_restarted = |(name, &incarnation): (&String, &u64)| {
-        view.nodes.get(name).is_some_and(|node| node.incarnation != incarnation)
-    };
-    view.heirs(group).next().is_none() && group.in_sync.iter().any(has_restarted)
-}
-
-/// Returns the winner of an election, or the reason why there is none. A restarted member may have
-/// a wrong disk, but one of `min_followers + 1` members has all acknowledged records.
-fn elect<'a>(view: &'a View, group: &Group) -> Result<&'a String, String> {
-    if is_outdated(view, group) {
-        return Err(OUTDATED.to_owned());
-    }
-    let is_valid = |node: &Node| match node.group_id {
-        // A first leader that has ended before it had saved its group.
-        0 => node.progress == Some(group.floor),
-        id => id == group.group_id && node.progress >= Some(group.floor),
-    };
-    let winner = best(view, is_valid);
-    // A longer log that cannot lead may be the only right one, so it does not count.
-    let is_longer = |node: &Node| {
-        let is_ahead = winner.is_some_and(|winner| node.progress > view.nodes[winner].progress);
-        is_ahead && node.group_id == group.group_id
-    };
-    let members = group.in_sync.keys().filter_map(|name| view.nodes.get(name));
-    let votes = members.filter(|node| !is_longer(node)).count();
-    if !group.is_quorum(votes) && votes < group.in_sync.len() {
-        let names: Vec<&str> = group.in_sync.keys().map(String::as_str).collect();
-        let needed = names.len().min(group.min_followers as usize + 1);
-        return Err(format!("an election needs {needed} of the nodes {}", names.join(", ")));
-    }
-    winner.ok_or_else(|| "no node is known to have all acknowledged messages".to_owned())
-}
-
-/// Returns the valid node with the greatest log, once all nodes have published theirs.
-fn best(view: &View, is_valid: impl Fn(&Node) -> bool) -> Option<&String> {
-    if view.nodes.values().any(|node| node.progress.is_none()) {
-        return None;
-    }
-    let valid = view.nodes.iter().filter(|(_, node)| node.can_lead && is_valid(node));
-    valid.max_by_key(|(_, node)| node.progress).map(|(name, _)| name)
+/// Returns true if the store neither leads nor follows, and does not try to.
+pub fn is_idle(report: &Replication) -> bool {
+    report.state != Leading && report.leader.is_none() && report.followers.is_empty()
 }
 
 /// Returns the next epoch of `group`, with a registered node as its leader. If dead members remain,
@@ -474,7 +609,7 @@ fn succeed(view: &View, group: &Group, leader: &str) -> Group {
         client_address: node.client_address.clone(),
         ..group.clone()
     };
-    next.in_sync.insert(leader.to_owned(), node.incarnation);
+    next.admit(view, leader);
     let mut registered = next.in_sync.clone();
     registered.retain(|name, incarnation| view.has(name, *incarnation));
     if group.is_quorum(registered.len()) {
@@ -488,11 +623,6 @@ fn followers(group: &Group) -> BTreeSet<u64> {
     let members = group.in_sync.iter().filter(|(name, _)| **name != group.leader);
     let nobody = (!group.is_quorum(group.in_sync.len())).then_some(NOBODY);
     members.map(|(_, &incarnation)| incarnation).chain(nobody).collect()
-}
-
-fn connected(report: &Replication, incarnation: u64) -> Option<&FollowerReport> {
-    let mut followers = report.followers.iter();
-    followers.find(|follower| follower.is_connected && follower.incarnation == incarnation)
 }
 
 fn is_prompt(report: &Replication, incarnation: u64) -> bool {

@@ -44,6 +44,9 @@ pub struct Progress {
 pub struct Group {
     pub group_id: u64,
     pub epoch: u64,
+    /// Counts the changes of this state. Unlike etcd's revision, it survives the loss of etcd.
+    #[serde(default)]
+    pub version: u64,
     /// The last epoch that began by force, or 0. Earlier logs may have records that the group
     /// lacks.
     pub forced_epoch: u64,
@@ -53,6 +56,13 @@ pub struct Group {
     /// The names and incarnations of the members, including the leader. Each of these incarnations
     /// has flushed all acknowledged records.
     pub in_sync: BTreeMap<String, u64>,
+    /// The stores of the members by name, and of as many former ones as make a whole group.
+    #[serde(default)]
+    pub stores: BTreeMap<String, u64>,
+    /// The incarnations among the members that have stopped, and the ends of their logs. A log that
+    /// reaches one of these has all acknowledged records.
+    #[serde(default)]
+    pub stopped: BTreeMap<u64, Progress>,
     /// The names of all nodes that have ever been members.
     pub known: BTreeSet<String>,
     pub min_followers: u32,
@@ -64,9 +74,21 @@ pub struct Group {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     pub incarnation: u64,
+    /// See [`Memory::store`].
+    #[serde(default)]
+    pub store: u64,
+    /// Identifies the root directory on its machine. A copy of the store has another site.
+    #[serde(default)]
+    pub site: String,
     pub client_address: Option<String>,
     pub group_id: u64,
     pub epoch: u64,
+    /// The version of the group's state that it remembers.
+    #[serde(default)]
+    pub version: u64,
+    /// The last round of questions that it has seen, and so answered (`doubt.rs`).
+    #[serde(default)]
+    pub round: u64,
     pub can_lead: bool,
     pub is_full: bool,
     /// True while a planned promotion waits.
@@ -78,11 +100,22 @@ pub struct Node {
     pub lease: i64,
 }
 
+/// What a node keeps in its store. It is no key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Memory {
+    /// A random number that identifies the store, whatever its name is.
+    pub store: u64,
+    /// The latest state of its group that the node has seen.
+    pub group: Option<Group>,
+}
+
 /// The keys of a group at one revision of etcd.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     /// The revision at which `group` was written, or 0.
     pub revision: i64,
+    /// Counts the connections to etcd. It may have lost data between two of them.
+    pub connection: u64,
     pub group: Option<Group>,
     pub nodes: BTreeMap<String, Node>,
     /// It is 0 while a new store selects it.
@@ -130,13 +163,81 @@ impl View {
         self.nodes.iter().filter(move |(_, node)| [0, group_id].contains(&node.group_id))
     }
 
-    /// Returns the members that have not restarted, and are able to lead.
+    /// Returns the members that have neither restarted nor stopped, and are able to lead.
     pub fn heirs<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = (&'a String, &'a Node)> {
-        self.nodes.iter().filter(|(name, node)| node.can_lead && group.has(name, node.incarnation))
+        self.nodes.iter().filter(|(name, node)| {
+            let has_stopped = group.stopped.contains_key(&node.incarnation);
+            node.can_lead && group.has(name, node.incarnation) && !has_stopped
+        })
+    }
+
+    /// Returns the registered node for each present or former member: the one with its store, or
+    /// else the one with its name. No node stands for two.
+    pub fn identify<'a>(&'a self, group: &'a Group) -> BTreeMap<&'a String, &'a Node> {
+        let mut found = BTreeMap::new();
+        let mut others: Vec<_> = self.nodes.iter().collect();
+        for (needs_store, needs_name) in [(true, true), (true, false), (false, true)] {
+            // The members first, because the votes of the others do not count.
+            for member in group.in_sync.keys().chain(group.stores.keys()) {
+                let is_match = |(name, node): &(&String, &Node)| {
+                    let has_store = group.stores.get(member) == Some(&node.store);
+                    (has_store || !needs_store) && (*name == member || !needs_name)
+                };
+                if !found.contains_key(member)
+                    && let Some(at) = others.iter().position(is_match)
+                {
+                    found.insert(member, others.swap_remove(at).1);
+                }
+            }
+        }
+        found
+    }
+
+    /// Like [`View::identify`], for the members. Each has the incarnation that is in sync.
+    pub fn members<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = (u64, &'a Node)> {
+        let found = self.identify(group).into_iter();
+        found.filter_map(|(name, node)| Some((*group.in_sync.get(name)?, node)))
     }
 }
 
 impl Group {
+    /// Returns true if this state comes after `other`. Force overrules all that it did not know.
+    pub fn supersedes(&self, other: &Self) -> bool {
+        let rank = |group: &Self| (group.forced_epoch, group.epoch, group.version);
+        self.group_id == other.group_id && rank(self) > rank(other)
+    }
+
+    /// Makes a registered node a member. Under a new name, it takes the place of the node that had
+    /// its store, or else that of one which is not running.
+    pub fn admit(&mut self, view: &View, name: &str) {
+        let node = &view.nodes[name];
+        if !self.stores.contains_key(name) {
+            let mut others = self.stores.keys().filter(|other| **other != self.leader);
+            let renamed = others.clone().find(|other| self.stores[*other] == node.store).cloned();
+            let absent = others.find(|other| !view.nodes.contains_key(*other)).cloned();
+            if let Some(renamed) = &renamed {
+                self.in_sync.remove(renamed);
+            }
+            if let Some(replaced) = renamed.or(absent) {
+                self.stores.remove(&replaced);
+            }
+        }
+        self.in_sync.insert(name.to_owned(), node.incarnation);
+        self.stores.insert(name.to_owned(), node.store);
+    }
+
+    /// Removes what is no longer needed of former members.
+    pub fn forget_former(&mut self) {
+        let Self { in_sync, stores, stopped, .. } = self;
+        stopped.retain(|incarnation, _| in_sync.values().any(|member| member == incarnation));
+        let mut former: Vec<_> =
+            stores.extract_if(.., |name, _| !in_sync.contains_key(name)).collect();
+        former.retain(|(_, store)| !stores.values().any(|member| member == store));
+        let group_size = 2 * self.min_followers as usize + 1;
+        former.truncate(group_size.saturating_sub(stores.len()));
+        stores.extend(former);
+    }
+
     /// Returns true if this incarnation of the node is in sync.
     pub fn has(&self, name: &str, incarnation: u64) -> bool {
         self.in_sync.get(name) == Some(&incarnation)

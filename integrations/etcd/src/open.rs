@@ -9,8 +9,9 @@ use spanlog::internal::disk::OsDisk;
 use spanlog::{Error, ErrorKind, Options, Result, Store};
 
 use crate::args::EtcdArgs;
-use crate::decide::has_whole_log;
+use crate::election::has_whole_log;
 use crate::keys::{Group, SEGMENT_SIZE, View};
+use crate::memory;
 use crate::session::Session;
 
 /// Number of leases for which a damaged store is kept, because a disk may be mounted late.
@@ -119,7 +120,9 @@ impl EtcdArgs {
             };
             log::warn!("the store is damaged; waiting for another node with the log: {error}");
             let session = Session::start(self, Some(&group))?;
-            verdict = self.watch_for_copy(&session, &is_copy_of, is_canceled);
+            let known = memory::load(disk.as_ref(), root).and_then(|memory| memory.group);
+            let judge = |view: &View| judge(view, known.as_ref(), &is_copy_of);
+            verdict = self.watch_for_copy(&session, &judge, is_canceled);
         }
         Ok(None)
     }
@@ -146,7 +149,7 @@ impl EtcdArgs {
     fn watch_for_copy(
         &self,
         session: &Session,
-        is_copy_of: &dyn Fn(&Group) -> bool,
+        judge: &dyn Fn(&View) -> Verdict,
         is_canceled: &dyn Fn() -> bool,
     ) -> Verdict {
         let lease = self.lease.max(MIN_LEASE);
@@ -155,8 +158,7 @@ impl EtcdArgs {
         let mut last_commit = start;
         while !is_canceled() {
             session.keep_lease();
-            let mut verdict =
-                session.view().map_or(Verdict::Unknown, |view| judge(&view, is_copy_of));
+            let mut verdict = session.view().map_or(Verdict::Unknown, |view| judge(&view));
             // An etcd whose disk hangs still answers, but lets no key expire.
             if verdict == Verdict::Replaceable && last_commit.elapsed() > lease / 4 {
                 if session.can_commit() {
@@ -181,9 +183,11 @@ impl EtcdArgs {
     }
 }
 
-/// Returns what one view shows. It may still have the keys of nodes that have ended.
-fn judge(view: &View, is_copy_of: &dyn Fn(&Group) -> bool) -> Verdict {
+/// Returns what one view shows. It may still have the keys of nodes that have ended, or an
+/// older state than the node has `known`.
+fn judge(view: &View, known: Option<&Group>, is_copy_of: &dyn Fn(&Group) -> bool) -> Verdict {
     match view.group.as_ref().filter(|group| is_copy_of(group)) {
+        Some(group) if known.is_some_and(|known| known.supersedes(group)) => Verdict::Unknown,
         Some(group) if has_whole_log(view, group) => Verdict::Replaceable,
         Some(_) => Verdict::Unknown,
         None => Verdict::Unrelated,

@@ -66,6 +66,8 @@ struct State {
     views: BTreeMap<String, View>,
     /// Set while `views` follows etcd.
     client: Option<Client>,
+    /// See [`View::connection`].
+    connection: u64,
     /// The id of the lease, or 0.
     lease: i64,
     /// When the lease was last asked for.
@@ -112,7 +114,9 @@ impl Session {
     /// Returns the keys of the session's group, unless etcd is down.
     pub fn view(&self) -> Option<View> {
         let state = self.shared.lock();
-        state.client.as_ref().map(|_| state.views.values().next().cloned().unwrap_or_default())
+        state.client.as_ref()?;
+        let view = state.views.values().next().cloned().unwrap_or_default();
+        Some(View { connection: state.connection, ..view })
     }
 
     /// Returns the last known keys of each group.
@@ -171,7 +175,7 @@ impl Session {
     }
 
     fn put_operation(&self, key: &str, value: &impl Serialize, lease: i64) -> TxnOp {
-        let value = serde_json::to_vec(value).expect("the values have no keys but strings");
+        let value = serde_json::to_vec(value).expect("JSON can have numbers as keys");
         let options = PutOptions::new().with_lease(lease);
         TxnOp::put(format!("{}{key}", self.shared.scope), value, Some(options))
     }
@@ -292,6 +296,7 @@ impl Shared {
             state.views.clear();
             found.iter().for_each(|pair| self.apply(&mut state, pair, pair.mod_revision()));
             state.client = Some(client);
+            state.connection += 1;
         }
         while let Some(response) = stream.message().await? {
             if response.canceled() {

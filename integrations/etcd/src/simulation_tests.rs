@@ -1,14 +1,15 @@
 //! Runs the rules of `decide` against a model of stores, network and etcd. A seed determines a run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spanlog::Position;
 use spanlog::embedding::{Assignment, NodeRole};
 use spanlog::report::ReplicationState::{Leading, Waiting};
 use spanlog::report::{FollowerReport, Promotion, Replication};
 
-use crate::decide::{Decider, has_whole_log};
-use crate::keys::{Group, View};
+use crate::decide::{Decider, Identity, Stage};
+use crate::election::has_whole_log;
+use crate::keys::{Group, Memory, Node, View};
 
 const TICK_MS: u64 = 50;
 const LEASE_MS: u64 = 3000;
@@ -22,6 +23,7 @@ struct Disk {
     group_id: u64,
     epoch: u64,
     log: Vec<Record>,
+    memory: Option<Memory>,
 }
 
 /// What a leader knows of a follower.
@@ -33,8 +35,11 @@ struct Link {
 
 #[derive(Default)]
 struct Machine {
+    name: String,
     disk: Disk,
     backup: Disk,
+    /// It belongs to another deployment, and cannot copy from this one.
+    is_twin: bool,
     /// True from the replacement of the disk until the node is in sync again.
     is_wrong: bool,
     /// 0 while the node is down.
@@ -46,7 +51,6 @@ struct Machine {
     acknowledged: usize,
     links: BTreeMap<u64, Link>,
     view: View,
-    lease_end_ms: u64,
     /// The times at which faults and requests end.
     paused_ms: u64,
     isolated_ms: u64,
@@ -55,6 +59,8 @@ struct Machine {
     full_ms: u64,
     promoted_ms: u64,
     connected_ms: u64,
+    /// Its disk only works at multiples of this time, if that is not 0.
+    stall_ms: u64,
 }
 
 #[derive(Default)]
@@ -64,6 +70,10 @@ struct World {
     min_followers: u32,
     machines: Vec<Machine>,
     etcd: View,
+    /// The times at which the keys of the nodes expire.
+    leases: BTreeMap<String, u64>,
+    /// What etcd may be restored from. Without one, old copies of disks are used instead.
+    etcd_backup: Option<View>,
     writes: u64,
     /// Swaps that have timed out: when each arrives, and the revision that it expects.
     late: Vec<(u64, i64, Group)>,
@@ -76,6 +86,8 @@ struct World {
     swap_delay_ms: u64,
     /// The time that a follower needs to connect to a new leader.
     connect_ms: u64,
+    /// The records that a follower copies in a tick, if that is not random.
+    bandwidth: Option<usize>,
     /// The planted fault: followers believe that one node is a quorum.
     is_careless: bool,
 }
@@ -112,10 +124,18 @@ impl Machine {
         report.is_full = self.full_ms > now_ms;
         report.promotion =
             if self.promoted_ms > now_ms { Promotion::Planned } else { Promotion::None };
+        if let Some(NodeRole::Follower { address, .. }) = &self.role {
+            report.leader = Some(address.clone());
+        }
+        report.stalled_ms = self.stalled_ms(now_ms);
         report.flushed = Position::new(self.disk.log.len() as u64);
         report.acknowledged = Some(Position::new(self.acknowledged as u64));
         report.followers = self.links.iter().map(follower).collect();
         report
+    }
+
+    fn stalled_ms(&self, now_ms: u64) -> u64 {
+        now_ms.checked_rem(self.stall_ms).unwrap_or(0)
     }
 
     fn assign(&mut self, assignment: Assignment) {
@@ -130,7 +150,10 @@ impl Machine {
                 self.links.clear();
             }
             NodeRole::Leader { .. } => {}
-            NodeRole::Follower { .. } => self.term = None,
+            NodeRole::Follower { .. } => {
+                self.term = None;
+                self.links.clear();
+            }
             NodeRole::Waiting { .. } => self.links.clear(),
         }
         self.disk.group_id = group_id;
@@ -142,7 +165,8 @@ impl Machine {
 impl World {
     /// Returns a group whose nodes are all in sync.
     fn new(seed: u64, nodes: usize, min_followers: u32) -> Self {
-        let machines = (0..nodes).map(|_| Machine::default()).collect();
+        let machine = |at: usize| Machine { name: at.to_string(), ..Machine::default() };
+        let machines = (0..nodes).map(machine).collect();
         let mut world = Self { random: seed, min_followers, machines, ..Self::default() };
         (0..nodes).for_each(|at| world.start(at));
         world.run(2000);
@@ -160,19 +184,69 @@ impl World {
     }
 
     fn leader(&self) -> usize {
-        self.group().leader.parse().unwrap()
+        self.find(&self.group().leader).unwrap()
+    }
+
+    /// Returns the machine that the others reach at an address.
+    fn find(&self, name: &str) -> Option<usize> {
+        self.machines.iter().position(|machine| machine.name == name)
+    }
+
+    /// Returns the machines of the followers.
+    fn followers(&self) -> Vec<usize> {
+        (0..self.machines.len()).filter(|&at| at != self.leader()).collect()
+    }
+
+    fn is_member(&self, at: usize) -> bool {
+        self.group().has(&self.machines[at].name, self.machines[at].incarnation)
     }
 
     fn start(&mut self, at: usize) {
         let incarnation = 2 + self.below(1 << 30);
-        let Machine { disk, backup, is_wrong, .. } = std::mem::take(&mut self.machines[at]);
-        self.machines[at] = Machine { disk, backup, is_wrong, incarnation, ..Machine::default() };
+        let Machine { name, disk, backup, is_twin, is_wrong, .. } =
+            std::mem::take(&mut self.machines[at]);
+        self.machines[at] =
+            Machine { name, disk, backup, is_twin, is_wrong, incarnation, ..Machine::default() };
         self.start_agent(at);
     }
 
+    fn add(&mut self, machine: Machine) {
+        self.machines.push(machine);
+        self.start(self.machines.len() - 1);
+    }
+
     fn start_agent(&mut self, at: usize) {
-        self.machines[at].decider = Some(Decider::new(at.to_string(), None, LEASE_MS));
-        self.machines[at].view = self.etcd.clone();
+        let machine = &mut self.machines[at];
+        let identity =
+            Identity { name: machine.name.clone(), site: at.to_string(), client_address: None };
+        let new = Memory { store: machine.incarnation, group: None };
+        let memory = machine.disk.memory.clone().unwrap_or(new);
+        machine.decider = Some(Decider::new(identity, memory, LEASE_MS));
+        machine.view = self.etcd.clone();
+    }
+
+    /// Shuts machines down in an orderly way.
+    fn stop(&mut self, machines: &[usize]) {
+        for &at in machines {
+            self.machines[at].decider.as_mut().unwrap().advance(Stage::Stopping);
+        }
+        self.run(10 * TICK_MS);
+        for &at in machines {
+            self.kill(at);
+            self.etcd.nodes.remove(&self.machines[at].name);
+        }
+    }
+
+    /// Gives etcd other data. It renews all leases.
+    fn restore_etcd(&mut self, backup: View) {
+        self.etcd = View { connection: self.etcd.connection + 1, ..backup };
+        self.late.clear();
+        for name in self.etcd.nodes.keys() {
+            self.leases.insert(name.clone(), self.now_ms + LEASE_MS);
+        }
+        for machine in &mut self.machines {
+            machine.view = self.etcd.clone();
+        }
     }
 
     fn kill(&mut self, at: usize) {
@@ -197,12 +271,12 @@ impl World {
             }
             let count = self.machines.len();
             let first = self.below(count as u64) as usize;
+            self.etcd.nodes.retain(|name, _| self.leases[name] > now_ms);
             for at in (first..count).chain(0..first) {
-                if self.machines[at].lease_end_ms <= now_ms {
-                    self.etcd.nodes.remove(&at.to_string());
-                }
                 if self.is_running(at) {
                     self.step_agent(at);
+                }
+                if self.is_running(at) && self.machines[at].stalled_ms(now_ms) == 0 {
                     self.copy(at);
                     self.append(at);
                 }
@@ -223,8 +297,9 @@ impl World {
         let is_fresh = !self.is_hostile || self.below(3) == 0;
         let machine = &mut self.machines[at];
         let is_online = machine.without_etcd_ms <= now_ms;
-        if is_online {
-            machine.lease_end_ms = now_ms + LEASE_MS;
+        let name = machine.name.clone();
+        if is_online && self.etcd.has(&name, machine.incarnation) {
+            self.leases.insert(name.clone(), now_ms + LEASE_MS);
         }
         if is_online && is_fresh {
             machine.view = self.etcd.clone();
@@ -232,11 +307,13 @@ impl World {
         if let Some(group) = machine.view.group.as_mut().filter(|_| self.is_careless) {
             group.min_followers *= u32::from(machine.term.is_some());
         }
-        let name = at.to_string();
         machine.is_wrong &= !machine.view.group.iter().any(|it| it.has(&name, machine.incarnation));
         let report = machine.report(now_ms, self.min_followers);
         let view = is_online.then_some(&machine.view);
-        let decision = machine.decider.as_mut().unwrap().decide(view, &report, now_ms);
+        let decider = machine.decider.as_mut().unwrap();
+        let decision = decider.decide(view, &report, now_ms);
+        machine.disk.memory = Some(decider.memory().clone());
+        let is_new = !machine.view.nodes.contains_key(&name);
         let revision = machine.view.revision;
         if let Some(assignment) = decision.assignment {
             if assignment.epoch != machine.disk.epoch {
@@ -253,23 +330,31 @@ impl World {
                 self.swap(revision, group);
             }
         }
-        if let Some(node) = decision.node {
-            self.writes += u64::from(self.etcd.nodes.insert(name, node.clone()) != Some(node));
+        if let Some(node) = decision.node
+            && !(is_new && self.etcd.nodes.contains_key(&name))
+        {
+            self.register(name, node);
         }
+    }
+
+    fn register(&mut self, name: String, node: Node) {
+        self.leases.insert(name.clone(), self.now_ms + LEASE_MS);
+        self.writes += u64::from(self.etcd.nodes.insert(name, node.clone()) != Some(node));
     }
 
     /// Lets a follower copy a part of its leader's log.
     fn copy(&mut self, at: usize) {
         let Some(NodeRole::Follower { address, .. }) = &self.machines[at].role else { return };
-        let from: usize = address.parse().unwrap();
+        let Some(from) = self.find(address).filter(|&from| from != at) else { return };
         let now_ms = self.now_ms;
-        let most = 1 + self.below(40) as usize;
+        let random = 1 + self.below(40) as usize;
+        let most = self.bandwidth.unwrap_or(random);
         let is_reachable = self.is_running(from);
         let [follower, leader] = self.machines.get_disjoint_mut([at, from]).unwrap();
         let is_cut =
             follower.isolated_ms.max(leader.isolated_ms).max(follower.connected_ms) > now_ms;
         let is_leader = leader.in_sync().is_some() && leader.disk.epoch == follower.disk.epoch;
-        if !is_reachable || is_cut || !is_leader {
+        if !is_reachable || is_cut || !is_leader || follower.is_twin {
             return;
         }
         let log = &mut follower.disk.log;
@@ -303,10 +388,12 @@ impl World {
 
     fn break_something(&mut self) {
         let count = self.machines.len();
-        let at = if self.below(3) == 0 { self.leader() } else { self.below(count as u64) as usize };
+        let leader = self.etcd.group.as_ref().and_then(|group| self.find(&group.leader));
+        let any = self.below(count as u64) as usize;
+        let at = if self.below(3) == 0 { leader.unwrap_or(any) } else { any };
         let end_ms = self.now_ms + self.below(8000);
         let wrong = self.machines.iter().filter(|machine| machine.is_wrong).count();
-        let fault = self.below(14);
+        let fault = self.below(20);
         let machine = &mut self.machines[at];
         match fault {
             0 => machine.paused_ms = end_ms,
@@ -315,16 +402,30 @@ impl World {
             3 => machine.sick_ms = end_ms,
             4 => machine.full_ms = end_ms,
             5 => machine.promoted_ms = end_ms,
-            6 | 13 => machine.backup = machine.disk.clone(),
-            7 => machine.decider.as_mut().unwrap().is_stopping = true,
+            6 | 13 => match &mut self.etcd_backup {
+                Some(backup) => backup.clone_from(&self.etcd),
+                None => machine.backup = machine.disk.clone(),
+            },
+            7 => machine.decider.as_mut().unwrap().advance(Stage::Yielding),
             8 => self.start_agent(at),
             9 => self.kill(at),
             10 => (0..count).for_each(|at| self.kill(at)),
-            11 | 12 if wrong < self.min_followers as usize => {
+            // Nothing identifies a machine that has both another disk and another name.
+            11 | 12 if wrong < self.min_followers as usize && machine.name == at.to_string() => {
                 machine.disk = std::mem::take(&mut machine.backup);
                 machine.is_wrong = true;
                 let killed = if fault == 11 { at..at + 1 } else { 0..count };
                 killed.for_each(|at| self.kill(at));
+            }
+            14 => machine.decider.as_mut().unwrap().advance(Stage::Stopping),
+            15 => self.stop(&[at]),
+            16 => machine.stall_ms = if machine.stall_ms == 0 { 1000 } else { 0 },
+            17 if !machine.is_wrong => {
+                machine.name = format!("{at}-{end_ms}");
+                self.kill(at);
+            }
+            18 | 19 if let Some(backup) = self.etcd_backup.clone() => {
+                self.restore_etcd(if fault == 18 { backup } else { View::default() });
             }
             _ => {}
         }
@@ -337,7 +438,7 @@ impl World {
 
     fn run_faults(&mut self) {
         self.is_hostile = true;
-        for _ in 0..60 {
+        for _ in 0..80 {
             self.break_something();
             let pause_ms = 50 << self.below(6);
             self.run(pause_ms);
@@ -347,17 +448,23 @@ impl World {
             if self.machines[at].incarnation == 0 {
                 self.start(at);
             }
+            self.machines[at].stall_ms = 0;
             self.start_agent(at);
         }
         self.run(15_000);
     }
 
+    /// Returns the number of records that are acknowledged in this time.
+    fn throughput(&mut self, ms: u64) -> usize {
+        let before = self.acknowledged.len();
+        self.run(ms);
+        self.acknowledged.len() - before
+    }
+
     fn acknowledges_within(&mut self, ms: u64) -> bool {
         // What was copied before a fault is still acknowledged after it.
         self.run(2 * TICK_MS);
-        let before = self.acknowledged.len();
-        self.run(ms - 2 * TICK_MS);
-        self.acknowledged.len() > before + 3
+        self.throughput(ms - 2 * TICK_MS) > 3
     }
 }
 
@@ -367,9 +474,11 @@ const SHAPES: [(usize, u32); 4] = [(2, 1), (3, 1), (5, 1), (5, 2)];
 #[test]
 fn nothing_acknowledged_is_lost_and_the_group_recovers() {
     let rounds = std::env::var("SPANLOG_ROUNDS").map_or(1, |text| text.parse().unwrap());
-    for seed in 0..100 * rounds {
+    for seed in 0..200 * rounds {
         let (nodes, min_followers) = SHAPES[seed as usize % SHAPES.len()];
         let mut world = World::new(seed, nodes, min_followers);
+        // Nothing can tell that etcd and a disk have both returned to the past.
+        world.etcd_backup = (seed % 8 >= 4).then(|| world.etcd.clone());
         world.run_faults();
         assert!(!world.has_lost, "seed {seed}");
         assert_eq!(world.group().in_sync.len(), nodes, "seed {seed}: {:?}", world.etcd);
@@ -463,4 +572,184 @@ fn no_log_is_discarded_on_the_word_of_an_outdated_etcd() {
     world.run(LEASE_MS);
     assert!(has_whole_log(&world.etcd, world.group()));
     assert!(!has_whole_log(&world.etcd, &old));
+}
+
+#[test]
+fn appends_do_not_wait_for_a_node_that_is_much_slower_than_the_others() {
+    for (nodes, min_followers) in &SHAPES[1..] {
+        for at in 0..*nodes {
+            let mut world = World::new(0, *nodes, *min_followers);
+            let usual = world.throughput(10_000);
+            world.machines[at].stall_ms = 1000;
+            world.run(10_000);
+            let writes = world.writes;
+            assert!(world.throughput(10_000) > usual * 3 / 4, "node {at} of {nodes}");
+            assert_eq!(world.writes, writes, "the slow node comes and goes");
+            world.machines[at].stall_ms = 0;
+            world.run(2 * LEASE_MS);
+            assert!(world.is_member(at));
+        }
+    }
+}
+
+#[test]
+fn a_slow_follower_replaces_one_that_has_failed() {
+    for is_killed in [true, false] {
+        let mut world = World::new(0, 3, 1);
+        let [slow, other] = world.followers()[..] else { panic!() };
+        world.machines[slow].stall_ms = 1000;
+        world.run(10_000);
+        assert!(!world.is_member(slow));
+        if is_killed {
+            world.kill(other);
+        } else {
+            world.machines[other].paused_ms = u64::MAX;
+        }
+        world.run(LEASE_MS + 1000);
+        assert!(world.throughput(3000) > 0);
+    }
+}
+
+#[test]
+fn a_group_stays_as_it_is_if_all_nodes_are_slow() {
+    let mut world = World::new(0, 3, 1);
+    world.machines.iter_mut().for_each(|machine| machine.stall_ms = 1000);
+    let writes = world.writes;
+    assert!(world.throughput(30_000) > 0);
+    assert_eq!(world.writes, writes);
+}
+
+#[test]
+fn a_leader_remains_while_its_followers_make_progress() {
+    let mut world = World { bandwidth: Some(1), ..World::new(0, 3, 1) };
+    let leader = world.leader();
+    let epoch = world.group().epoch;
+    world.machines[leader].disk.log.extend((0..1000).map(|number| (epoch, 1 << 40 | number)));
+    assert!(world.throughput(1100 * TICK_MS) > 1000);
+    assert_eq!(world.group().epoch, epoch);
+}
+
+#[test]
+fn any_machine_may_be_replaced_after_an_orderly_shutdown() {
+    let orders: [&[&[usize]]; 8] = [
+        &[&[0], &[1], &[2]],
+        &[&[0], &[2], &[1]],
+        &[&[1], &[0], &[2]],
+        &[&[1], &[2], &[0]],
+        &[&[2], &[0], &[1]],
+        &[&[2], &[1], &[0]],
+        &[&[0], &[1, 2]],
+        &[&[0, 1, 2]],
+    ];
+    for order in orders {
+        for lost in 0..3 {
+            let mut world = World::new(0, 3, 1);
+            for machines in order {
+                world.stop(machines);
+                world.run(1000);
+            }
+            world.run(LEASE_MS);
+            (0..3).filter(|&at| at != lost).for_each(|at| world.start(at));
+            world.add(Machine { name: "new".to_owned(), ..Machine::default() });
+            assert!(world.acknowledges_within(LEASE_MS), "{order:?} without {lost}");
+            assert!(!world.has_lost, "{order:?} without {lost}");
+        }
+    }
+}
+
+#[test]
+fn all_nodes_may_return_at_other_addresses() {
+    let mut world = World::new(0, 3, 1);
+    (0..3).for_each(|at| world.kill(at));
+    for at in 0..3 {
+        world.machines[at].name = format!("new-{at}");
+        world.start(at);
+    }
+    assert!(world.acknowledges_within(LEASE_MS + 1000) && !world.has_lost);
+}
+
+#[test]
+fn a_new_node_may_begin_with_a_copy_of_any_disk() {
+    for at in 0..3 {
+        let mut world = World::new(0, 3, 1);
+        let disk = world.machines[at].disk.clone();
+        world.add(Machine { name: "new".to_owned(), disk, ..Machine::default() });
+        assert!(world.acknowledges_within(1000));
+        let stores: BTreeSet<_> = world.group().stores.values().collect();
+        assert_eq!((world.group().in_sync.len(), stores.len()), (4, 4));
+    }
+}
+
+#[test]
+fn a_second_deployment_does_not_take_the_names_of_the_first() {
+    for is_clone in [false, true] {
+        let mut world = World::new(0, 3, 1);
+        let before = world.group().clone();
+        for at in 0..3 {
+            let Machine { name, disk, .. } = &world.machines[at];
+            let disk = if is_clone { disk.clone() } else { Disk::default() };
+            world.add(Machine { name: name.clone(), disk, is_twin: true, ..Machine::default() });
+        }
+        world.run(3 * LEASE_MS);
+        assert!(world.acknowledges_within(500));
+        assert_eq!(*world.group(), before);
+    }
+}
+
+#[test]
+fn empty_twins_neither_elect_a_stale_node_nor_keep_the_names() {
+    let mut world = World::new(0, 3, 1);
+    let stale = world.followers()[0];
+    world.kill(stale);
+    assert!(world.acknowledges_within(LEASE_MS));
+    world.run(LEASE_MS);
+    // The floor is then no obstacle.
+    world.etcd.group.as_mut().unwrap().floor.position = 0;
+    for at in (0..3).filter(|&at| at != stale) {
+        world.kill(at);
+        let name = world.machines[at].name.clone();
+        world.add(Machine { name, is_twin: true, ..Machine::default() });
+    }
+    world.start(stale);
+    let epoch = world.group().epoch;
+    world.run(3 * LEASE_MS);
+    assert_eq!(world.group().epoch, epoch);
+    (0..3).for_each(|at| world.start(at));
+    assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
+}
+
+#[test]
+fn appends_continue_while_the_nodes_refill_an_empty_etcd() {
+    let mut world = World::new(0, 3, 1);
+    let before = world.group().clone();
+    let usual = world.throughput(1000);
+    world.restore_etcd(View::default());
+    assert!(world.throughput(1000) > usual * 3 / 4);
+    assert_eq!(world.group().epoch, before.epoch);
+    world.kill(world.leader());
+    assert!(world.acknowledges_within(LEASE_MS + 1000) && !world.has_lost);
+}
+
+#[test]
+fn a_restored_etcd_does_not_let_a_stale_member_lead() {
+    for has_restarted in [false, true] {
+        let mut world = World::new(0, 3, 1);
+        let backup = world.etcd.clone();
+        let leader = world.leader();
+        let [stale, other] = world.followers()[..] else { panic!() };
+        world.machines[stale].paused_ms = u64::MAX;
+        assert!(world.acknowledges_within(2 * LEASE_MS));
+        world.kill(leader);
+        world.kill(other);
+        world.restore_etcd(backup);
+        world.machines[leader].disk = Disk::default();
+        world.start(leader);
+        world.machines[stale].paused_ms = 0;
+        if has_restarted {
+            world.start(stale);
+        }
+        assert!(!world.acknowledges_within(5 * LEASE_MS) && !world.has_lost);
+        world.start(other);
+        assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
+    }
 }

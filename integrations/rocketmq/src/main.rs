@@ -93,8 +93,8 @@ async fn run(args: &Args) -> Outcome<()> {
     let mut cluster = None;
     let mut agent = None;
     if let Some((address, group)) = public_address.zip(options.group.clone()) {
-        agent =
-            Some(Agent::start(Arc::clone(&store), &options, &args.etcd, Some(address.clone()))?);
+        let started = Agent::start(Arc::clone(&store), &options, &args.etcd, Some(address.clone()));
+        agent = Some(Arc::new(started?));
         let leaders = Leaders::watch(&args.etcd)?;
         cluster = Some(Cluster::new(leaders, group, address));
     }
@@ -113,7 +113,7 @@ async fn run(args: &Args) -> Outcome<()> {
         let _ = writeln!(io::stdout(), "listening on {address}");
     }
     let leave_group = async {
-        if let Some((cluster, agent)) = broker.cluster.as_ref().zip(agent) {
+        if let Some((cluster, agent)) = broker.cluster.as_ref().zip(agent.clone()) {
             server.leave_group(cluster, agent).await;
         }
     };
@@ -121,6 +121,7 @@ async fn run(args: &Args) -> Outcome<()> {
     let serve = async { tokio::join!(serve, maintain(&server), leave_group) };
     let serve = || block_in_place(|| Handle::current().block_on(serve));
     args.name_servers.while_registered(&broker.store, serve);
+    drop(agent);
     let is_poisoned = broker.store.replication().is_ok_and(|report| report.is_poisoned);
     broker.store.close()?;
     if is_poisoned {

@@ -1,6 +1,7 @@
 //! Stops a broker. A leader first hands over, and forwards its clients to the next one until they
 //! have new routes (decision 87).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog_etcd::Agent;
@@ -32,16 +33,16 @@ impl Broker {
 }
 
 impl Server {
-    /// Leaves the group when the broker is to stop, and shuts it down once no client needs it.
-    pub async fn leave_group(&self, cluster: &Cluster, agent: Agent) {
+    /// Hands over when the broker is to stop, and shuts it down once no client needs it.
+    pub async fn leave_group(&self, cluster: &Cluster, agent: Arc<Agent>) {
         let shutdown = &self.broker.shutdown;
         let finish = async {
             cluster.leaving.cancelled().await;
             self.finish_requests().await;
         };
         shutdown.run_until_cancelled(finish).await;
-        // This hands over, however long clients take to disconnect.
-        let _ = spawn_blocking(move || drop(agent)).await;
+        // Clients may take long to disconnect.
+        let _ = spawn_blocking(move || agent.hand_over()).await;
         if let Some(until) = cluster.needed_until() {
             shutdown.run_until_cancelled(timeout_at(until, wait_until_leaderless(cluster))).await;
         }

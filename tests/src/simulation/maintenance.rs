@@ -309,6 +309,7 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     }
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
     let source_disk = world.new_disk();
+    source_disk.set_has_writer();
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
     let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
     let start = target.watermarks()?.start;

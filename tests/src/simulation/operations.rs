@@ -252,8 +252,15 @@ fn needs_frozen_disk(world: &World) -> Checked<bool> {
         return Ok(true);
     }
     let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true))?;
-    let disks = reader.disks()?;
-    Ok(!disks.iter().any(|disk| disk.role == Role::ReadWrite && !is_frozen(&disk.path)))
+    let mut others = reader.disks()?;
+    others.retain(|disk| disk.role == Role::ReadWrite && !is_frozen(&disk.path));
+    if !others.is_empty() && others.iter().all(|disk| world.has_met_fault(&disk.path)) {
+        // A disk stays offline after an earlier freeze until it is probed.
+        let known = world.owner().disks()?;
+        others
+            .retain(|disk| known.iter().any(|one| one.path == disk.path && one.offline.is_none()));
+    }
+    Ok(others.is_empty())
 }
 
 /// Acknowledgements and updates are durable once a later message is, or the whole store.

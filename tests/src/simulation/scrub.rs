@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use spanlog::Position;
 use spanlog::embedding::Task;
+use spanlog::internal::disk::{Access, Disk};
 
 use super::Guarantee::Damage;
 use super::guarantees::{Checked, ensure};
@@ -44,19 +44,19 @@ pub fn scrub(world: &mut World) -> Checked {
 fn choose_flips(world: &mut World) -> Checked<Vec<Flip>> {
     let segments = world.owner().segments()?;
     let start = world.owner().watermarks()?.start.get();
-    let losses = world.owner().losses()?;
     let mut flips = Vec::new();
-    for message in &world.model.messages {
-        let Some(place) = message.place(start) else { continue };
-        // No reader can tell the model that a restored backup lacks a hidden message.
-        let position = Position::new(place.position);
-        if message.may_be_hidden && losses.iter().any(|loss| loss.positions.contains(&position)) {
-            continue;
-        }
+    for place in world.model.messages.iter().filter_map(|message| message.place(start)) {
         let segment = segments.iter().find(|segment| {
             (segment.base.get()..segment.base.get() + segment.len_bytes).contains(&place.position)
         });
         let Some(segment) = segment else { continue };
+        // No reader can tell the model that a restored backup has a filler for a hidden message.
+        let mut size = [0; 4];
+        let file = world.mem.open(&segment.path, Access::Read)?;
+        file.read_at(place.position - segment.base.get(), &mut size)?;
+        if size == [0; 4] {
+            continue;
+        }
         let offset = world.rng.u64(place.position..place.end) - segment.base.get();
         let path = segment.path.clone();
         let mask = 1 << world.rng.u8(..8);

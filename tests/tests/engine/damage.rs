@@ -525,6 +525,14 @@ fn a_repair_gives_up_only_the_records_of_a_bad_sector() {
 }
 
 #[test]
+fn a_repair_completes_the_move_of_a_segment_with_a_bad_sector() {
+    let (subject, touched) = closed_with_bad_sector(1, 1);
+    let moving = subject.path.with_extension("moving");
+    subject.machine.disk.rename(&subject.path, &moving).unwrap();
+    check_repair(&subject.machine, &touched);
+}
+
+#[test]
 fn a_bad_sector_after_the_end_of_a_crashed_log_costs_nothing() {
     let subject = Subject::new();
     let path = subject.store.segments().unwrap().remove(3).path;

@@ -152,13 +152,23 @@ fn a_segment_whose_sealing_was_not_flushed_returns_in_a_read_only_directory() {
             let (machine, store, dir) = bridged();
             machine.end_faults();
             machine.disk.fail_nth(Operation::Sync, nth, Failure::Io);
-            machine.probe_after(&store, 60_000);
+            dbg!(spanlog_tests::warnings::with_warnings(|| machine.probe_after(&store, 60_000)));
             if has_role {
                 store.set_role(&dir, Role::ReadOnly).unwrap();
             } else {
                 machine.mem.set_read_only(&dir, true);
             }
-            bring_back(&machine, &store);
+            dbg!(
+                spanlog_tests::warnings::with_warnings(|| bring_back(&machine, &store)),
+                store
+                    .disks()
+                    .unwrap()
+                    .iter()
+                    .map(|d| (d.path.clone(), d.offline.clone()))
+                    .collect::<Vec<_>>(),
+                machine.disk.fired(),
+                store.losses()
+            );
             check(&store, 0..60);
             copies += store.segments().unwrap().iter().filter(|one| is_copy(&one.path)).count();
             store.flush().unwrap();

@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 48] = [
+const MENDED_SEEDS: [u64; 53] = [
     320,
     547,
     549,
@@ -67,6 +67,11 @@ const MENDED_SEEDS: [u64; 48] = [
     374_127_484_564,
     639_430_079_293,
     639_430_080_194,
+    916_417_921_635,
+    916_417_922_115,
+    916_417_922_809,
+    916_417_923_652,
+    916_417_923_873,
 ];
 
 /// Maximum number of seeds until the checks must detect a silent fault.

@@ -318,7 +318,8 @@ fn the_table_lists_exactly_the_files_that_exist() {
     // So do these, which `bridges.rs` corrupts.
     let others = others.into_iter().chain([FileKind::Ceilings, FileKind::Bridges]);
     // These exist only after a loss, with damage and in a group. The tests of those corrupt them.
-    let others = others.chain([FileKind::Losses, FileKind::Damage, FileKind::Acknowledged]);
+    let others = others.chain([FileKind::Losses, FileKind::Damage]);
+    let others = others.chain([FileKind::Acknowledged, FileKind::Agent]);
     // These exist only after a backup. `backups.rs` corrupts them.
     let others = others.chain([FileKind::Source, FileKind::LastBackup]);
     let listed = StoreFile::ALL.iter().chain([&StoreFile::SEGMENT]).map(|file| file.kind);

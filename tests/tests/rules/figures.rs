@@ -29,6 +29,7 @@ const KINDS_OF_FILES: Record = &[
     (24, BASELINE),
     (1, "read-only stores learn of expired messages without the journal"),
     (2, "a backup knows its source, and a store the time of its last backup"),
+    (1, "a node remembers its group, which etcd may forget"),
     (2, "after a crash, the log continues without the disk of its end"),
     (1, "damage that was found is still reported after a restart"),
 ];

@@ -71,6 +71,8 @@ pub enum Kind {
     QueueOrigins = 18,
     /// What the files of the queues in an offset table lack.
     Shortfall = 19,
+    /// What the agent of a node knows of its group.
+    Agent = 20,
 }
 
 /// Returns the envelope of a value.

@@ -21,6 +21,9 @@ use crate::disk::PRIVATE_DIR;
 /// The file that is locked by the process that assigns the store its role, under `.spanlog/`.
 pub(crate) const AGENT_LOCK: &str = "agent-lock";
 
+/// What that process knows of the group, under `.spanlog/`.
+pub const AGENT: &str = "agent";
+
 /// RocketMQ's checkpoint, in the root.
 pub const CHECKPOINT: &str = "checkpoint";
 

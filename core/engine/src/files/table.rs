@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ABORT, ACKNOWLEDGED, AGENT_LOCK, BRIDGES, CATALOGUE, CEILINGS, CHECKPOINT, DAMAGE, DELETIONS,
-    DESTROYING, EXPIRATIONS, FLOORS, FLOORS_COPY, JOURNAL, KEYS, LAST_BACKUP, LOCK, LOSSES,
-    OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED,
-    SOCKET, SOURCE, WATERMARKS,
+    ABORT, ACKNOWLEDGED, AGENT, AGENT_LOCK, BRIDGES, CATALOGUE, CEILINGS, CHECKPOINT, DAMAGE,
+    DELETIONS, DESTROYING, EXPIRATIONS, FLOORS, FLOORS_COPY, JOURNAL, KEYS, LAST_BACKUP, LOCK,
+    LOSSES, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE,
+    SAVED, SOCKET, SOURCE, WATERMARKS,
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible, list_if_exists};
 use crate::error::Result;
@@ -65,6 +65,8 @@ pub enum FileKind {
     Replication,
     /// The position up to which a replicated log is acknowledged.
     Acknowledged,
+    /// What the agent of a node knows of its group.
+    Agent,
     /// The meta page of a record queue.
     QueueMeta,
     /// Space that is reserved for metadata, or for moving parked messages.
@@ -171,6 +173,7 @@ impl StoreFile {
         private(FileKind::Reserve, &RESERVE, IfBad::Rebuilt),
         private(FileKind::Label, &["label", "manifest"], IfBad::Refused("remove the file")),
         private(FileKind::Lock, &[AGENT_LOCK], IfBad::Refused("remove the file")),
+        private(FileKind::Agent, &[AGENT], IfBad::Rebuilt),
         private(FileKind::Socket, &[SOCKET], IfBad::Rebuilt),
         private(
             FileKind::Journal,

@@ -39,18 +39,21 @@ pub(crate) fn seal(
 ) -> Result<Sealed> {
     let mut list = SegmentList::new(vec![Arc::clone(segment)]);
     let end = end_of_records(&list, durable.clone(), conflicts)?.min(segment.end());
+    let mut rest = Scan::new(list.clone(), end);
+    rest.run(&mut |_| Ok(()))?;
+    let has_padding = rest.position() == segment.end() && rest.last().is_none();
     if !is_writable {
-        let mut rest = Scan::new(list, end);
-        rest.run(&mut |_| Ok(()))?;
-        let has_padding = rest.position() == segment.end() && rest.last().is_none();
         if has_padding && is_made_durable(segment, durable.end..end + PADDING_BYTES)? {
             return Ok(Sealed::InPlace);
         }
         return Ok(Sealed::NeedsCopy(end));
     }
     let file = segment.file()?;
-    save_rest(&list, end, (root, dir))?;
-    truncate_log(&mut list, end)?;
+    // A padding may be durable, and the next call would take its absence for damage.
+    if !has_padding {
+        save_rest(&list, end, (root, dir))?;
+        truncate_log(&mut list, end)?;
+    }
     as_precaution(rewrite(slice::from_ref(segment), durable.end..end))?;
     if let Some(bytes) = padding_at(segment, end) {
         file.write_at(end - segment.base(), &bytes)?;
@@ -90,8 +93,7 @@ pub(crate) fn seal_copy(
     let targets = directories.allocator().candidates(base, Limit::Disk);
     let target = targets.iter().find(|row| row.id != old.directory() && row.has_room(used));
     let Some(target) = target else {
-        let text =
-            "the segment is unfinished, but read-only, and no directory has room for it";
+        let text = "the segment is unfinished, but read-only, and no directory has room for it";
         return Err(Error::new(ErrorKind::Full, text).at(old.path()).with_limit(used));
     };
     let new = directories.allocator().create_moving(target, base, used)?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::survey::Survey;
 use crate::base::offsets::Position;
+use crate::directory::set_aside;
 use crate::error::Result;
 use crate::files::segment::Segment;
 use crate::files::segment::name::is_moving;
@@ -54,6 +55,29 @@ pub fn renew(survey: &Survey, segment: &Arc<Segment>, from: Position) -> Result<
         None => KnownEnd::Unknown,
     };
     renew_segment(survey.disk.as_ref(), &survey.directories, segment, from, end)
+}
+
+/// Returns true if a repair may [`finish_move`], so that it can renew the segment.
+#[must_use]
+pub fn can_finish_move(survey: &Survey, segment: &Segment) -> bool {
+    let drives = survey.directories.drives();
+    let is_writable = survey.directories.all().iter().all(|one| drives.is_writable(one.id));
+    is_moving(segment.path()) && is_writable && survey.is_complete()
+}
+
+/// Gives a damaged segment that was moved its final name. Returns the paths at which it has set the
+/// old files aside. Requires: the store is locked.
+pub fn finish_move(survey: &Survey, segment: &Segment) -> Result<Vec<PathBuf>> {
+    let disk = survey.disk.as_ref();
+    let mut old_files = Vec::new();
+    for old in survey.directories.drives().files_of(segment.base())? {
+        if old.path != segment.path() {
+            old_files.push(set_aside(disk, &old.path)?);
+        }
+    }
+    disk.rename(segment.path(), &segment.path().with_extension(""))?;
+    disk.sync_dir(segment.path().parent().expect("a segment file is in a directory"))?;
+    Ok(old_files)
 }
 
 /// Returns true if a move or a failover of the segment is not complete.

@@ -6,14 +6,15 @@ use std::time::Duration;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::Seek;
-use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits};
+use spanlog::{Cursor, CursorOptions, ErrorKind, Message, Position, ReadLimits, Store};
 use spanlog_tests::rounds::seeds;
 use spanlog_tests::small_store::{ROOT, TOPIC, append};
 
 use super::healing::move_on;
+use super::link::Link;
 use super::{
-    Machine, elect, elect_linked, follow, group, lead, pair, report, start_write, trio, wait_for,
-    wait_for_copy,
+    Machine, elect, elect_linked, follow, follow_at, group, lead, pair, report, start_write,
+    suspend, trio, wait_for, wait_for_copy,
 };
 use crate::moments::{History, Moment};
 
@@ -87,6 +88,70 @@ fn a_follower_that_has_started_again_can_still_lead_after_a_power_failure() {
     let restarted = group::<1>()[0].with_disk(machines[2].disk.crash(&mut || false)).open();
     assert!(report(&restarted).can_lead);
     assert_eq!(restarted.state("1").unwrap().unwrap(), b"new");
+}
+
+/// Gives the state about 2 MB, which are eight parts of a transfer.
+fn fill_state(leader: &Store) {
+    for number in 0..20 {
+        leader.set_state(&format!("ballast/{number:02}"), Some(&[number; 100_000])).unwrap();
+    }
+}
+
+fn large_group() -> [Machine; 3] {
+    group().map(|machine| machine.with(&[("segment_size", "1048576")]))
+}
+
+fn end_of_log(store: &Store) -> Position {
+    store.watermarks().unwrap().appended
+}
+
+#[test]
+fn a_follower_that_lacks_the_state_gets_it_outside_the_log() {
+    let [leader, second, late] = large_group().map(|machine| machine.open());
+    elect(&leader, 1, &[&second]);
+    fill_state(&leader);
+    assert!(leader.trim(end_of_log(&leader)).unwrap() > Position::ZERO);
+    let end = end_of_log(&leader);
+    follow(&late, 1, &leader);
+    for number in 0..20 {
+        leader.set_state(&format!("ballast/{number:02}/changed"), Some(b"")).unwrap();
+    }
+    wait_for_copy(&late, &leader);
+    wait_for(&late, |_| Moment::of(&late) == Moment::of(&leader));
+    assert_eq!(late.state("ballast/00").unwrap().unwrap(), [0; 100_000]);
+    assert!(end_of_log(&leader) - end < 10_000);
+}
+
+#[test]
+fn a_former_leader_fetches_only_the_part_of_the_state_that_differs() {
+    /// The frame of `Request::Entries`.
+    const ENTRIES: [u8; 5] = [0, 0, 0, 1, 8];
+    for is_restarted in [false, true] {
+        let machines = large_group();
+        let [mut old, new, third] = machines.each_ref().map(Machine::open);
+        let link = elect_linked(&old, &new);
+        fill_state(&old);
+        wait_for_copy(&new, &old);
+        link.set_stalled(true);
+        let change = start_write(&old, |store| store.set_state("ballast/10", Some(b"stray")));
+        let killed = group::<1>()[0].with(&[("segment_size", "1048576")]);
+        let killed = killed.with_disk(machines[0].disk.kill());
+        let end = end_of_log(&new);
+        elect(&new, 2, &[&third]);
+        suspend(&old);
+        change.join().unwrap().unwrap_err();
+        if is_restarted {
+            old = killed.open();
+        }
+
+        let link = Link::to(&report(&new).address.unwrap());
+        follow_at(&old, 2, &link.address);
+        wait_for_copy(&old, &new);
+        assert_eq!(old.state("ballast/10").unwrap().unwrap(), [10; 100_000]);
+        assert!(end_of_log(&new) - end < 10_000, "the state was written to the log");
+        let fetched = link.requests().windows(5).filter(|frame| *frame == ENTRIES).count();
+        assert!(fetched <= 2, "{fetched} parts were fetched");
+    }
 }
 
 #[test]

@@ -1,0 +1,75 @@
+//! Keeps a node from acting on a state of the group that etcd has got from a backup (decision 136).
+//!
+//! Each node remembers the latest state, and writes it to an etcd that lacks it. A leader stops
+//! waiting for a former member only after `min_followers` others remember that change. So a state
+//! is the latest one if enough of its stores know no other.
+//!
+//! A node asks them whenever it has connected to etcd. A backup also has the keys of nodes, so it
+//! begins a new *round*, and only keys that repeat its number are answers.
+
+use spanlog::report::Replication;
+
+use crate::keys::{Group, View};
+use crate::pace::connected;
+
+pub const OUTDATED: &str = "etcd lacks the state that this node knows: check --etcd and \
+                            --etcd-prefix, or promote the node with the longest log by force";
+
+/// Whether a node knows that etcd has the latest state.
+#[derive(Clone, Debug, Default)]
+pub struct Doubt {
+    /// That of the last view.
+    connection: Option<u64>,
+    /// The last round that any node has begun.
+    round: u64,
+    /// The round whose answers this node awaits.
+    question: Option<u64>,
+}
+
+impl Doubt {
+    /// Returns the round that the key of the node has to have. Begins one in a new connection, or
+    /// if the view `is_behind` the memory of the node.
+    pub fn next_round(&mut self, view: &View, is_behind: bool) -> u64 {
+        let rounds = view.nodes.values().map(|node| node.round);
+        self.round = rounds.fold(self.round, u64::max);
+        let is_new = self.connection.replace(view.connection) != Some(view.connection);
+        if is_new || is_behind && self.question.is_none() {
+            self.round = self.round.saturating_add(1);
+            self.question = Some(self.round);
+        }
+        self.round
+    }
+
+    /// Returns true if `group` is the latest state. That remains so for later ones.
+    pub fn is_resolved(&mut self, view: &View, group: &Group, report: &Replication) -> bool {
+        self.question.take_if(|&mut round| is_confirmed(view, group, report, round));
+        self.question.is_none()
+    }
+}
+
+/// Returns true if a node knows a later state than etcd.
+pub fn is_outdated(view: &View, group: &Group) -> bool {
+    let mut nodes = view.nodes_of(group.group_id);
+    nodes.any(|(_, node)| {
+        let is_later = (node.epoch, node.version) > (group.epoch, group.version);
+        is_later && node.group_id == group.group_id
+    })
+}
+
+fn is_confirmed(view: &View, group: &Group, report: &Replication, round: u64) -> bool {
+    let nodes = view.identify(group);
+    let mut answers = 0;
+    let mut witnesses = 0;
+    for (name, &store) in &group.stores {
+        // A follower cannot know more than its leader, whether it reaches etcd or not.
+        let member = group.in_sync.get(name);
+        let follows = member.is_some_and(|&member| connected(report, member).is_some());
+        let answer = nodes.get(name).filter(|node| node.round >= round);
+        answers += usize::from(follows || answer.is_some());
+        witnesses += usize::from(follows || answer.is_some_and(|node| node.store == store));
+    }
+    let others = group.stores.len() - witnesses;
+    let has_witnesses = witnesses > others || witnesses > 0 && !group.is_quorum(others);
+    // A store that was replaced has forgotten everything, and waiting for it is useless.
+    (has_witnesses || answers == group.stores.len()) && !is_outdated(view, group)
+}

@@ -242,7 +242,7 @@ fn active_segments(world: &World) -> Checked<Vec<PathBuf>> {
 /// Returns true if an append may have to wait for a disk: it has the root, or no other one can
 /// take segments.
 fn needs_frozen_disk(world: &World) -> Checked<bool> {
-    let is_frozen = |path| world.scheduler.is_frozen(path);
+    let is_frozen = |path: &Path| world.scheduler.is_frozen(path);
     let is_alone = !world.may_be_full() && !world.has_capacity;
     if !world.has(Fault::FrozenDisk)
         || world.has(Fault::SlowDisk)

@@ -157,14 +157,14 @@ class Client(Jvm):
         numbers = {"first": numbers.start, "count": len(numbers)}
         return self._request("send", name_server, topic=topic, size=size, **numbers)
 
-    def consume(self, name_server, topic, group, at_least=0, broker=None):
+    def consume(self, name_server, topic, group, at_least=0):
         """Reads all queues from the offsets of a group to their ends, and commits the offsets.
 
         Repeats this until it has `at_least` messages. Returns queue, offset, position, key, tag
-        and body of each. With the name of a `broker`, skips the queues of all others.
+        and body of each.
         """
         received = []
-        request = {"topic": topic, "group": group, "broker": broker}
+        request = {"topic": topic, "group": group}
 
         def has_enough():
             received.extend(self._request("consume", name_server, **request))

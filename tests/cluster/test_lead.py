@@ -7,11 +7,13 @@ import struct
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
+import pytest
 from node import assert_equal_logs
 from rocketmq import SLAVE
 from server import HANG_TIMEOUT, wait_until
 
 PLAIN = "--peer-allow-plain=127.0.0.1"
+REGISTER_BROKER = 103
 GET_ROUTEINFO_BY_TOPIC = 105
 
 
@@ -23,7 +25,7 @@ def assert_consumed(client, slave, group, written):
     received = set()
 
     def has_all():
-        rows = client.consume(slave.name_server, "orders", group, broker="broker-a-read")
+        rows = client.consume(slave.name_server, "orders", group)
         received.update(row["body"] for row in rows)
         return len(received) >= len(written)
 
@@ -66,19 +68,18 @@ def test_slave_follows_one_leader_after_another(create_broker, create_node, clie
     assert_consumed(client, slave, "before", written)
 
     first.kill()
-    has_dead_routes = slave.version == "5.5.0"
-    if has_dead_routes:
+    if slave.version == "5.5.0":
+        # The name server takes the topics of a slave whose master is gone.
         # Otherwise it would depend on timing whether the slave registers without a leader.
         wait_until(lambda: "broker-a" in brokers_with_queues(slave.name_server))
     first.serve(*options, "--peer-listen", first.address)
     second.wait_for("leading")
+    wait_until(lambda: brokers_with_queues(slave.name_server) == {"broker-a-read"})
     written += numbered(range(50, 60), 60_000)
     second.append(written[50:], "--shared")
     assert_consumed(client, slave, "after", written)
     assert_equal_logs(second, slave, segments=4)
-    # The known fault "failover-leaves-dead-routes". Once it is fixed, consume from all brokers.
-    expected = {"broker-a-read", "broker-a"} if has_dead_routes else {"broker-a-read"}
-    assert brokers_with_queues(slave.name_server) == expected
+    assert brokers_with_queues(slave.name_server) == {"broker-a-read"}
     # RocketMQ 5 copies the topics only once a minute.
     if slave.version == "4.9.7":
         second.run("append", "--shared", "--topic=invoices", "tea")
@@ -88,6 +89,30 @@ def test_slave_follows_one_leader_after_another(create_broker, create_node, clie
         (True, False),
         (False, True),
     }
+
+
+@pytest.mark.parametrize("version", ["5.5.0"])
+def test_leader_removes_only_the_routes_of_its_own_name(name_server, create_node):
+    def register(name, broker_id):
+        host, port = name_server.split(":")
+        connection = socket.create_connection((host, port))
+        fields = {"clusterName": "DefaultCluster", "brokerName": name, "brokerId": str(broker_id)}
+        fields |= {"brokerAddr": f"{name}:1", "haServerAddr": "", "enableActingMaster": "false"}
+        table = {topic: {"topicName": topic} for topic in ("orders", "invoices")}
+        body = {"topicConfigSerializeWrapper": {"topicConfigTable": table}}
+        request = {"code": REGISTER_BROKER, "extFields": fields, "version": 500}
+        connection.sendall(frame(request, json.dumps(body).encode()))
+        assert receive(connection)[0]["code"] == 0
+        return connection
+
+    with register("broker-a", 1), register("broker-b", 0):
+        assert brokers_with_queues(name_server) == {"broker-a", "broker-b"}
+        leader = create_node("leader")
+        options = ["--name-server", name_server, "--broker-name=broker-a", PLAIN]
+        leader.serve(*options, "--segment-size=1MiB", "--peer-listen", leader.address)
+        leader.wait_for("leading")
+        leader.append(["tea"], "--shared")
+        wait_until(lambda: brokers_with_queues(name_server) == {"broker-a-read", "broker-b"})
 
 
 def frame(header, body=b""):

@@ -5,7 +5,8 @@
 //! there are two registrations: the leader as the master of the slaves' broker name, without
 //! topics, and a slave as the master of a second name, with the topics.
 //!
-//! A name server removes a registration when the connection that made it ends.
+//! A name server removes a registration when the connection that made it ends. One of RocketMQ 5
+//! then takes the topics of a slave for the slaves' broker name, and the next leader removes them.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind};
@@ -32,10 +33,15 @@ const RETRY: Duration = Duration::from_secs(1);
 const GET_ALL_TOPIC_CONFIG: u32 = 21;
 const REGISTER_BROKER: u32 = 103;
 const GET_BROKER_CLUSTER_INFO: u32 = 106;
+const DELETE_TOPIC_IN_NAMESRV: u32 = 216;
+const GET_TOPICS_BY_CLUSTER: u32 = 224;
 const REQUEST_CODE_NOT_SUPPORTED: u32 = 3;
 
 /// The permission of a topic for which producers get no route.
 const READ_ONLY: u32 = 4;
+
+/// A topic that all brokers have.
+const SELF_TEST: &str = "SELF_TEST_TOPIC";
 
 /// Time after which a registration is repeated, in seconds.
 const PERIOD_SECONDS: u64 = 5;
@@ -155,6 +161,9 @@ impl Registrar<'_> {
         // Before the first promotion, the slaves may belong to a real master.
         self.held[1] = if epoch > 0 { self.register_slave()? } else { None };
         self.last = Some((Instant::now(), leader));
+        if leader.is_some() && self.held[1].is_some() {
+            self.remove_dead_routes()?;
+        }
         Ok(())
     }
 
@@ -177,9 +186,7 @@ impl Registrar<'_> {
     /// Registers the slave with the lowest id, if there is one.
     fn register_slave(&self) -> io::Result<Option<Connection>> {
         let mut connection = self.connect()?;
-        let body = connection.call(GET_BROKER_CLUSTER_INFO, &json!({}), &[])?;
-        let info = parse_object(&body).map_err(|_| io::Error::other("invalid list of brokers"))?;
-        let info = Value::from(info);
+        let info = ask(&mut connection, GET_BROKER_CLUSTER_INFO, &json!({}))?;
         let brokers = info["brokerAddrTable"][self.name]["brokerAddrs"].as_object();
         let slaves = brokers.into_iter().flatten().filter_map(|(id, address)| {
             Some((
@@ -191,14 +198,47 @@ impl Registrar<'_> {
         // A name server identifies a broker by the text of its address. The zero changes only that.
         let addresses = [format!("{host}:0{port}"), String::new()];
         let mut table = topics(self.store)?;
-        // RocketMQ 5 ignores a first registration with exactly one topic. All brokers have this
-        // one.
-        table["SELF_TEST_TOPIC"] = json!({"topicName": "SELF_TEST_TOPIC", "readQueueNums": 1});
+        // RocketMQ 5 ignores a first registration with exactly one topic.
+        table[SELF_TEST] = json!({"topicName": SELF_TEST, "readQueueNums": 1});
         for topic in table.as_object_mut().into_iter().flat_map(|table| table.values_mut()) {
             topic.as_object_mut().map(|topic| topic.insert("perm".into(), READ_ONLY.into()));
         }
         let name = format!("{}-read", self.name);
         self.register(connection, &name, &addresses, &versioned(&table)).map(Some)
+    }
+
+    /// Removes the topics of the leader's broker name, whose master answers no client.
+    ///
+    /// A name server only deletes a topic for a whole cluster. So the name is also entered into a
+    /// cluster of its own, and all other brokers keep their routes.
+    fn remove_dead_routes(&self) -> io::Result<()> {
+        let mut connection = self.connect()?;
+        let info = ask(&mut connection, GET_BROKER_CLUSTER_INFO, &json!({}))?;
+        // Older name servers lack this field. Some of them would delete a topic in all clusters.
+        if info["brokerAddrTable"][self.name]["enableActingMaster"].is_null() {
+            return Ok(());
+        }
+        let cluster = format!("{}-routes", self.name);
+        if info["clusterAddrTable"][&cluster].is_null() {
+            // The name server refuses an unknown broker with one topic, but keeps its cluster.
+            let fields = json!({
+                "clusterName": cluster,
+                "brokerName": self.name,
+                "brokerId": i64::MAX.to_string(),
+                "brokerAddr": "0.0.0.0:0",
+                "haServerAddr": "",
+                "compressed": "false",
+                "bodyCrc32": "0",
+            });
+            let topics = versioned(&json!({SELF_TEST: {"topicName": SELF_TEST}}));
+            drop(connection.call(REGISTER_BROKER, &fields, &registration(&topics)));
+        }
+        let found = ask(&mut connection, GET_TOPICS_BY_CLUSTER, &json!({"cluster": cluster}))?;
+        for topic in found["topicList"].as_array().into_iter().flatten() {
+            let fields = json!({"topic": topic, "clusterName": cluster});
+            connection.call(DELETE_TOPIC_IN_NAMESRV, &fields, &[])?;
+        }
+        Ok(())
     }
 
     /// Registers a master with its main address, its HA address and its topics.
@@ -218,9 +258,20 @@ impl Registrar<'_> {
             "compressed": "false",
             "bodyCrc32": "0",
         });
-        let body = json!({"topicConfigSerializeWrapper": topics, "filterServerList": []});
-        connection.call(REGISTER_BROKER, &fields, body.to_string().as_bytes()).map(|_| connection)
+        connection.call(REGISTER_BROKER, &fields, &registration(topics)).map(|_| connection)
     }
+}
+
+/// Returns the body of a registration.
+fn registration(topics: &Value) -> Vec<u8> {
+    json!({"topicConfigSerializeWrapper": topics, "filterServerList": []}).to_string().into_bytes()
+}
+
+/// Sends a request whose response is an object.
+fn ask(connection: &mut Connection, code: u32, fields: &Value) -> io::Result<Value> {
+    let body = connection.call(code, fields, &[])?;
+    let invalid = |_| io::Error::other(format!("invalid response to request {code}"));
+    parse_object(&body).map(Value::from).map_err(invalid)
 }
 
 fn topics(store: &Store) -> io::Result<Value> {

@@ -22,7 +22,7 @@ public final class Client {
     private static final int HANG_TIMEOUT_MS = 180_000;
 
     static final class Request {
-        String action, nameServer, topic, group, key, broker;
+        String action, nameServer, topic, group, key;
         int first, count, size;
     }
 
@@ -108,9 +108,6 @@ public final class Client {
             retry(Exception.class, () -> consumer.fetchSubscribeMessageQueues(request.topic));
         var received = new ArrayList<Received>();
         for (MessageQueue queue : new TreeSet<>(queues)) {
-            if (request.broker != null && !request.broker.equals(queue.getBrokerName())) {
-                continue;
-            }
             long end = pull(consumer, queue, received);
             retry(Exception.class, () -> {
                 consumer.getOffsetStore().updateConsumeOffsetToBroker(queue, end, false);

@@ -1,13 +1,16 @@
 //! Opens a [`Journal`], and deals with a file that is corrupt or unreadable (decision 120).
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{is_denied, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{discard, is_unreadable, with_remedy};
 use spanlog_engine::log::LogState;
+use spanlog_engine::maintenance::heal::needs;
 
 use crate::journal::content::ENDLESS;
 use crate::journal::format::Moment;
@@ -31,7 +34,12 @@ impl Journal {
             engine.unlogged().connect(Arc::<Self>::downgrade(&journal));
             journal
         };
-        let state = match State::open(engine, end_of_log(engine)) {
+        let mut end = end_of_log(engine);
+        if is_partly_indexed(engine) {
+            // The queue of changes ends too early, and retention may have deleted the next ones.
+            end.next = ENDLESS.next;
+        }
+        let state = match State::open(engine, end) {
             Err(error)
                 if error.kind() == ErrorKind::Corrupt
                     || is_unreadable(engine.disk().as_ref(), &path) =>
@@ -43,7 +51,7 @@ impl Journal {
                 }
                 // The log or the leader has them.
                 discard(engine.disk().as_ref(), &path)?;
-                State::open(engine, end_of_log(engine))?
+                State::open(engine, end)?
             }
             other => other?,
         };
@@ -73,8 +81,11 @@ impl Journal {
         if state.has_lost_changes() {
             log::error!("{LOST_CHANGES}: {}", journal_path(engine.root()).display());
         }
+        // The map must not be limited to such queues. The node does that before it leads.
+        let is_partly_indexed = is_partly_indexed(engine);
+        state.has_new_deletions |= is_partly_indexed;
         self.set_state(state);
-        if !engine.log().status().is(LogState::EndMissing) {
+        if !engine.log().status().is(LogState::EndMissing) && !is_partly_indexed {
             if is_bridged {
                 // When those records return, they must not undo later changes.
                 return self.abandon_end();
@@ -172,4 +183,12 @@ impl Journal {
             state.write(&self.engine, &mut [(DAMAGED.to_owned(), None)], true)
         })
     }
+}
+
+/// Returns true if the queues of a node end at acknowledged records that it has yet to fetch.
+fn is_partly_indexed(engine: &Engine) -> bool {
+    let unindexed = engine.indexed()..engine.log().visible().end();
+    let overlaps =
+        |range: &Range<Position>| range.start < unindexed.end && unindexed.start < range.end;
+    !unindexed.is_empty() && awaits_peers(engine) && needs(engine).iter().any(overlaps)
 }

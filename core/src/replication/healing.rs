@@ -1,6 +1,7 @@
 //! The thread that runs the engine's healer with the other nodes as its sources (decision 124).
 //!
-//! It works in any role. Acknowledged bytes never change, so healing them needs no lock.
+//! It works in any role. Acknowledged bytes never change, so healing them needs no lock. Other
+//! records are healed under the lock that a truncation takes.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,13 +11,14 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::ranges::joined;
 use spanlog_engine::disk::{Deadline, is_out_of_resources};
 use spanlog_engine::engine::losses::without;
-use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::{FailedFile, Peers};
 use spanlog_engine::maintenance::heal::{Source, heal_ranges, needs};
 use spanlog_engine::read::{ReadLimits, read_queue};
 
 use crate::replication::copies::{Fetched, PeerSource, peer_addresses, read_records};
 use crate::replication::incoming::{end_after, left_in_segment};
+use crate::replication::membership::Epoch;
 use crate::replication::network::Network;
 use crate::replication::node::{CurrentRole, Node, scrub_if_short};
 
@@ -78,14 +80,20 @@ impl Healing<'_> {
             return Duration::MAX;
         }
         let engine = &self.node.engine;
-        let batch = next_batch(engine, &without(&missing, &self.unhealed));
+        let wanted = without(&missing, &self.unhealed);
+        let mut batch = next_batch(engine, &wanted);
+        let is_acknowledged = !batch.is_empty();
+        if !is_acknowledged {
+            batch.extend(next_unacknowledged(engine, &wanted));
+        }
         if batch.is_empty() {
             let knows_its_peers = self.node.state.lock().knows_its_peers();
             self.peers.set_asked_in_vain(knows_its_peers && !self.unhealed.is_empty());
             // Damage that no node can heal must not keep an idle store busy.
             return POLL.max(self.pause / 16);
         }
-        let outcome = self.heal(&batch);
+        let outcome =
+            if is_acknowledged { self.heal(&batch) } else { self.heal_unacknowledged(&batch[0]) };
         let healed = without(&batch, &self.missing());
         if !healed.is_empty() {
             let bytes: u64 = healed.iter().map(|range| range.end - range.start).sum();
@@ -110,6 +118,45 @@ impl Healing<'_> {
         let sources: Vec<_> = peers.iter().map(|peer| peer as &dyn Source).collect();
         // Without a cleaner, because only the leader decides what is deleted.
         heal_ranges(&self.node.engine, ranges, &sources, None).map(drop)
+    }
+
+    /// Heals corrupt records that recovery has kept. The group may have acknowledged them, but the
+    /// node only learns that from a leader, and there may be none until they are healed.
+    fn heal_unacknowledged(&self, range: &Range<Position>) -> Result<()> {
+        let node = self.node;
+        let mut position = range.start;
+        'records: while position < range.end {
+            let epochs = node.member().epochs;
+            for peer in self.sources() {
+                let bytes = peer.read(position..range.end).unwrap_or_default();
+                if !bytes.is_empty() {
+                    position = self.patch(&Fetched { position, bytes }, &epochs)?;
+                    continue 'records;
+                }
+            }
+            if !self.addresses.is_empty() {
+                let state = &mut *node.state.lock();
+                let earlier = state.unmatched.filter(|at| is_damaged(&node.engine, *at));
+                state.unmatched = Some(earlier.map_or(position, |at| at.min(position)));
+            }
+            break;
+        }
+        Ok(())
+    }
+
+    /// Writes records that were `fetched` for a log with these `epochs`, and returns their end.
+    fn patch(&self, fetched: &Fetched, epochs: &[Epoch]) -> Result<Position> {
+        let engine = &self.node.engine;
+        let position = fetched.position;
+        let _changing = self.node.changing.lock();
+        let end = end_after(engine, position, &fetched.bytes);
+        if self.node.member().epochs != epochs || engine.log().flushed() < end {
+            return Err(Error::new(ErrorKind::Gone, "the log may have been truncated"));
+        }
+        heal_ranges(engine, std::slice::from_ref(&(position..end)), &[fetched], None)?;
+        let healed = position..end_after(engine, position, &read_records(engine, position, end)?);
+        engine.log().raw().clear_damage(&healed);
+        Ok(healed.end)
     }
 
     fn sources(&self) -> Vec<PeerSource<'_>> {
@@ -199,6 +246,19 @@ impl Healing<'_> {
 fn is_unreadable(engine: &Engine, base: Position) -> bool {
     let Err(error) = engine.log().raw().read(base..base + 1) else { return false };
     error.kind() != ErrorKind::Gone && !is_out_of_resources(&error)
+}
+
+fn is_damaged(engine: &Engine, position: Position) -> bool {
+    engine.log().damage().find(position).is_some()
+}
+
+/// Returns the first damaged range in `ranges` that is not known to be acknowledged.
+fn next_unacknowledged(engine: &Engine, ranges: &[Range<Position>]) -> Option<Range<Position>> {
+    let log = engine.log();
+    let mut damaged = log.damage().ranges().into_iter().map(|range| range.positions);
+    damaged.find(|one| {
+        log.visible().end() < one.end && ranges.iter().any(|range| range.contains(&one.start))
+    })
 }
 
 /// Returns the most urgent acknowledged parts of `ranges`, in order.

@@ -83,6 +83,8 @@ pub(super) struct NodeState {
     pub doubtful_tail: Option<Position>,
     /// Such a record of which no peer had a copy.
     pub corrupt_tail: Option<Position>,
+    /// A corrupt record that recovery has kept, and that no peer has supplied.
+    pub unmatched: Option<Position>,
     /// The segments whose files cannot be read at all, although their directories are online.
     pub unreadable: Vec<Range<Position>>,
     /// There was something to heal at the last look.
@@ -182,6 +184,7 @@ impl Node {
             promotion: Promotion::None,
             doubtful_tail: None,
             corrupt_tail: None,
+            unmatched: None,
             unreadable: Vec::new(),
             lacks_records: false,
             healing_error: None,
@@ -469,9 +472,15 @@ impl Node {
             report.problem = Some(format!("the log is corrupt or missing at position {at}"));
         }
         let member = state.member();
-        let flushed = self.flushed();
         let stalled = state.stalled(log);
         let can_write = self.check_log().is_ok() && stalled < state.hang_time();
+        let is_missing = |at: &Position| missing.iter().any(|range| range.contains(at));
+        // Perhaps no other node ever had it. A log that counted beyond it would stop an election.
+        let unmatched = state.unmatched.filter(|at| is_missing(at) && log.visible().end() <= *at);
+        let flushed = unmatched.unwrap_or_else(|| self.flushed());
+        // The next queue offsets are only known once the whole log is indexed.
+        let can_index = matches!(state.role, CurrentRole::Leader { .. })
+            || missing.last().is_none_or(|last| last.end <= engine.indexed());
         let has_tail = !is_short && state.corrupt_tail.is_none_or(|at| at < log.visible().end());
         let is_whole = has_tail && !member.lacks_end && !self.journal.is_incomplete();
         let is_right = is_whole && report.diverged_at.is_none();
@@ -483,7 +492,7 @@ impl Node {
             epoch: state.epoch.max(last_number(&member.epochs)),
             log_epoch: epoch_at(&member.epochs, flushed).0.map_or(0, |epoch| epoch.number),
             min_followers: state.options.min_followers,
-            can_lead: can_write && (is_right && has_segments || is_forced),
+            can_lead: can_write && (is_right && has_segments && can_index || is_forced),
             stalled_ms: millis(stalled),
             missing_bytes,
             fetched_bytes: state.fetched_bytes,

@@ -21,7 +21,7 @@ use spanlog_engine::maintenance::mover::{Mover, move_step};
 use spanlog_engine::maintenance::scrub::{Scrubber, scrub_step};
 use spanlog_engine::options::{Durability, OnDamage};
 use spanlog_engine::read::ReadOnlyView;
-use spanlog_engine::recovery::{Gaps, Opened, Recovery, Rewind};
+use spanlog_engine::recovery::{Gaps, Opened, Recovery, Refetch, Rewind};
 use spanlog_engine::{Engine, recovery};
 
 use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
@@ -75,9 +75,10 @@ impl LocalStore {
         options: &Options,
     ) -> Result<Self> {
         let can_refetch = can_refetch(disk.as_ref(), root, options);
+        let refetch = refetch(options, can_refetch, Gaps::Fetched);
         if can_refetch && options.group.is_none() {
             // Without its leader, a standby may have the only copy of the records after the damage.
-            match Self::open_with(disk, clock, root, &with_implied(options, false)?) {
+            match Self::open_with(disk, clock, root, &with_implied(options, false)?, refetch) {
                 Err(error)
                     if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline)
                         && Replica::reaches_leader(disk.as_ref(), root, options) =>
@@ -87,10 +88,10 @@ impl LocalStore {
                 outcome => return outcome,
             }
         }
-        if can_refetch && options.group.is_some() && options.on_damage == OnDamage::Refuse {
-            match Self::open_with(disk, clock, root, &with_implied(options, false)?) {
+        if refetch.corrupt_records {
+            match Self::open_with(disk, clock, root, &with_implied(options, false)?, refetch) {
                 Err(error) if error.kind() == ErrorKind::Corrupt && !options.read_only => {
-                    log::warn!("another node has to replace what is damaged: {error}");
+                    log::warn!("another node has to replace the end of the log: {error}");
                     // First, so that no crash leaves a shorter log that could win an election.
                     save_lack_of_end(disk.as_ref(), root)?;
                 }
@@ -98,7 +99,7 @@ impl LocalStore {
                 outcome => return outcome,
             }
         }
-        Self::open_with(disk, clock, root, &with_implied(options, can_refetch)?)
+        Self::open_with(disk, clock, root, &with_implied(options, can_refetch)?, refetch)
     }
 
     /// Requires: the options have the values that replication implies.
@@ -107,11 +108,14 @@ impl LocalStore {
         clock: &Arc<Clock>,
         root: &Path,
         options: &Options,
+        refetch: Refetch,
     ) -> Result<Self> {
-        let (mut store, rewind) = Self::recover_and_connect(disk, clock, root, options, None)?;
+        let (mut store, rewind) =
+            Self::recover_and_connect(disk, clock, root, options, None, refetch)?;
         if rewind.is_some() {
             store.close()?;
-            store = Self::recover_and_connect(disk, clock, root, options, rewind)?.0;
+            store =
+                Self::recover_and_connect(disk, clock, root, options, rewind, Refetch::NOTHING)?.0;
         }
         if !options.read_only && options.background {
             store.start_threads()?;
@@ -135,10 +139,12 @@ impl LocalStore {
         root: &Path,
         options: &Options,
         rewind: Option<Rewind>,
+        refetch: Refetch,
     ) -> Result<(Self, Option<Rewind>)> {
         // First, so that an invalid certificate or an occupied port creates no store.
         let network = Replica::network(options)?;
-        let store = Self::recover(disk, clock, root, options, rewind).map_err(with_remedy)?;
+        let store = Self::recover_with_gaps(disk, clock, root, options, rewind, refetch)
+            .map_err(with_remedy)?;
         let rewind = store.replica.start(network)?;
         Ok((store, rewind))
     }
@@ -152,31 +158,34 @@ impl LocalStore {
         rewind: Option<Rewind>,
     ) -> Result<Self> {
         let gaps = if rewind.is_some() { Gaps::Refused } else { Gaps::Fetched };
-        Self::recover_with_gaps(disk, clock, root, options, rewind, gaps)
+        let refetch = Refetch { gaps, corrupt_records: false };
+        Self::recover_with_gaps(disk, clock, root, options, rewind, refetch)
     }
 
     /// See [`Store::give_up_end`](crate::Store::give_up_end).
     pub fn give_up_end(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<()> {
-        let options = with_implied(options, can_refetch(disk.as_ref(), root, options))?;
+        let can_refetch = can_refetch(disk.as_ref(), root, options);
+        let refetch = refetch(options, can_refetch, Gaps::FetchedWithEnd);
+        let options = with_implied(options, can_refetch)?;
         let clock = Arc::new(Clock::system());
         // First, so that no crash leaves a shorter log that could win an election.
         save_lack_of_end(disk.as_ref(), root)?;
-        Self::recover_with_gaps(disk, &clock, root, &options, None, Gaps::FetchedWithEnd).map(drop)
+        Self::recover_with_gaps(disk, &clock, root, &options, None, refetch).map(drop)
     }
 
-    /// `gaps` applies only to a member of a group.
+    /// `refetch` applies only to a member of a group.
     fn recover_with_gaps(
         disk: &Arc<dyn Disk>,
         clock: &Arc<Clock>,
         root: &Path,
         options: &Options,
         rewind: Option<Rewind>,
-        gaps: Gaps,
+        refetch: Refetch,
     ) -> Result<Self> {
         options.validate()?;
         // Also without the options of replication, which another process may supply later.
         let has_group = saved_group(disk.as_ref(), root).is_ok_and(|group| group.is_some());
-        let gaps = if has_group { gaps } else { Gaps::Refused };
+        let refetch = if has_group { refetch } else { Refetch::NOTHING };
         let is_member = has_group && !options.read_only;
         if is_member {
             replace_lost_watermark(disk.as_ref(), root)?;
@@ -201,7 +210,7 @@ impl LocalStore {
             root,
             &options.for_engine(),
             rewind,
-            gaps,
+            refetch,
             &load,
         )?;
         let was_clean = opened.recovery.was_clean;
@@ -477,6 +486,13 @@ fn replace_lost_watermark(disk: &dyn Disk, root: &Path) -> Result<()> {
     }
     let _lock = disk.lock(&root.join(LOCK))?;
     with_reserve(disk, root, || disk.replace(&path, b""))
+}
+
+/// Returns what other nodes supply. Requires: `options` are still those of the caller, whose choice
+/// of `on_damage` takes precedence.
+fn refetch(options: &Options, can_refetch: bool, gaps: Gaps) -> Refetch {
+    let is_member = can_refetch && options.group.is_some();
+    Refetch { gaps, corrupt_records: is_member && options.on_damage == OnDamage::Refuse }
 }
 
 /// Returns the options with the values that replication implies.

@@ -1,7 +1,8 @@
 //! The list of the damaged ranges of the log (decision 119).
 //!
 //! A caller that fails to read a record only *suspects* it: its index entry may be wrong, or the
-//! error may pass. `examine.rs` reads the bytes again, and nothing else lists or clears a range.
+//! error may pass. `examine.rs` reads the bytes again, and lists or clears a range. It reads only
+//! what is acknowledged, so a node also lists what its recovery finds, and clears what it heals.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
@@ -221,6 +222,13 @@ impl DamageList {
     #[must_use]
     pub fn find(&self, position: Position) -> Option<DamagedRange> {
         self.state.lock().find(position).map(|listed| listed.range.clone())
+    }
+
+    /// Returns the first damaged position at or after `position`.
+    pub(crate) fn first_from(&self, position: Position) -> Option<Position> {
+        let state = self.state.lock();
+        let at = state.listed.partition_point(|listed| listed.range.positions.end <= position);
+        state.listed.get(at).map(|listed| listed.range.positions.start.max(position))
     }
 
     /// Returns true if `position` is corrupt, or has been unreadable for `time_ms`.

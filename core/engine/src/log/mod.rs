@@ -104,4 +104,4 @@ pub(crate) use seal::{Sealed, seal, seal_copy};
 pub(crate) use sectors::{SPOILED_HEAD, Sectors, list_bases};
 pub(crate) use tail::WritePath;
 pub use walk::skipped_sectors;
-pub(crate) use walk::{Chunk, corrupt_at};
+pub(crate) use walk::{Chunk, corrupt_at, walk_chunk_in};

@@ -40,24 +40,7 @@ impl Log {
         position: Position,
         visit: &mut dyn FnMut(&MessageView<'_>),
     ) -> Result<Chunk> {
-        let mut reader = self.reader();
-        let left = reader.readable(position)?;
-        // A padding may be followed by a hole, so nothing is loaded past the increment.
-        let increment_end = reader.segment_at(position)?.increment_end(position + PADDING_BYTES);
-        let mut len = left.min(CHUNK_BYTES).min(increment_end - position);
-        for _ in 0..2 {
-            let span = reader
-                .span(position, u32::try_from(len).expect("a segment is shorter than 2 GiB"))?;
-            let segment = reader.segment(span);
-            let chunk = walk_records(reader.bytes(span), position, segment.end(), visit);
-            if chunk.end > position {
-                return Ok(chunk);
-            }
-            // The first record may be longer than the chunk.
-            let Some(span) = reader.record(position)? else { break };
-            len = u64::from(span.len);
-        }
-        Err(corrupt_at(&reader, position))
+        walk_chunk_in(self, position..Position::MAX_STORED, visit)
     }
 
     /// Calls `visit` for each record that begins in `range`. Skips deleted, corrupt and offline
@@ -129,6 +112,33 @@ impl Log {
         let chunks: Vec<_> = starts.map(|start| start..end.min(start + CHUNK_BYTES)).collect();
         Ok(search(segment, &chunks)?.unwrap_or(position + left))
     }
+}
+
+/// Like [`Log::walk_chunk`], for the records in `range`. Requires: none crosses its end.
+pub(crate) fn walk_chunk_in(
+    log: &Log,
+    range: Range<Position>,
+    visit: &mut dyn FnMut(&MessageView<'_>),
+) -> Result<Chunk> {
+    let position = range.start;
+    let mut reader = log.reader();
+    let left = reader.readable(position)?.min(range.end - position);
+    // A padding may be followed by a hole, so nothing is loaded past the increment.
+    let increment_end = reader.segment_at(position)?.increment_end(position + PADDING_BYTES);
+    let mut len = left.min(CHUNK_BYTES).min(increment_end - position);
+    for _ in 0..2 {
+        let span =
+            reader.span(position, u32::try_from(len).expect("a segment is shorter than 2 GiB"))?;
+        let segment = reader.segment(span);
+        let chunk = walk_records(reader.bytes(span), position, segment.end(), visit);
+        if chunk.end > position {
+            return Ok(chunk);
+        }
+        // The first record may be longer than the chunk.
+        let Some(span) = reader.record(position)? else { break };
+        len = u64::from(span.len);
+    }
+    Err(corrupt_at(&reader, position))
 }
 
 /// Returns the first position of a range that [`Log::walk`] has skipped with `error`, if bad

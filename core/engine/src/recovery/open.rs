@@ -11,10 +11,13 @@ use std::sync::atomic::AtomicU64;
 
 use super::broker::adopt_queues;
 use super::gaps::{allow_gaps, end_at_unknown_gap, index_until_gap, settle_end};
+use super::kept::KeptDamage;
 use super::new_root::restore_checkpoint;
 use super::offsets::former_starts;
 use super::renewal::renew_unfinished;
-use super::survey::{Gaps, fetches_gaps, is_new_root, may_continue_partly, why_all_are_needed};
+use super::survey::{
+    Gaps, Refetch, fetches_gaps, is_new_root, may_continue_partly, why_all_are_needed,
+};
 use super::unwritten::first_unwritten;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
@@ -86,7 +89,7 @@ pub fn open<T>(
     rewind: Option<Rewind>,
     load: &dyn Fn(&Arc<Engine>) -> Result<T>,
 ) -> Result<Opened<T>> {
-    open_with_gaps(disk, clock, root, options, rewind, Gaps::Refused, load)
+    open_with_gaps(disk, clock, root, options, rewind, Refetch::NOTHING, load)
 }
 
 /// Like [`open()`], for a store that may have other nodes.
@@ -96,10 +99,11 @@ pub fn open_with_gaps<T>(
     root: &Path,
     options: &Options,
     rewind: Option<Rewind>,
-    gaps: Gaps,
+    refetch: Refetch,
     load: &dyn Fn(&Arc<Engine>) -> Result<T>,
 ) -> Result<Opened<T>> {
     options.validate()?;
+    let Refetch { gaps, corrupt_records } = refetch;
     if options.read_only {
         let opened = open_read_only(&ReadOnlyDisk::new(disk), clock, root, options, gaps, load)?;
         opened.engine.directories.options().warn_of_ignored(options);
@@ -120,7 +124,8 @@ pub fn open_with_gaps<T>(
     let opened = rebuilding_bad_files(disk.as_ref(), &root, || {
         // Any file that is missing may have to be created, also on a full disk.
         with_reserve(disk.as_ref(), &root, || {
-            Survey::checked(disk, clock, &root, options, gaps)?.recover(clock, &mut is_whole, load)
+            let survey = Survey::checked(disk, clock, &root, options, gaps)?;
+            survey.recover(clock, corrupt_records, &mut is_whole, load)
         })
     });
     if opened.is_err() && is_whole {
@@ -150,7 +155,7 @@ fn open_read_only<T>(
             let deleted = read_deletions(disk.as_ref(), &root)?;
             let survey = Survey::checked(&disk, clock, &root, options, gaps)?;
             let saved = survey.watermarks.clone();
-            let opened = survey.recover(clock, &mut false, load)?;
+            let opened = survey.recover(clock, false, &mut false, load)?;
             if let Some(saved) = saved {
                 check_none_superseded(&opened.engine, &saved, || {
                     Survey::new(&disk, clock, &root, options)
@@ -384,6 +389,7 @@ impl Survey {
     fn recover<T>(
         mut self,
         clock: &Arc<Clock>,
+        keeps_corrupt_records: bool,
         is_whole: &mut bool,
         load: &dyn Fn(&Arc<Engine>) -> Result<T>,
     ) -> Result<Opened<T>> {
@@ -410,14 +416,25 @@ impl Survey {
         if fetches_gaps(&self) {
             acknowledged = Some(index_until_gap(&mut self, from));
         }
+        let may_keep = keeps_corrupt_records && self.watermarks.is_some() && bridge.is_none();
+        let mut kept = acknowledged.filter(|_| may_keep).map(KeptDamage::new);
         let mut scan = scan_from(&self, from);
         let mut report = Recovery::default();
         let mut last = match &self.offset_table {
             Some(table) if is_restored => table.last,
             _ => None,
         };
-        let truncate =
-            self.read_log(&mut scan, is_restored, bridge.as_mut(), &mut last, &mut report)?;
+        let truncate = self.read_log(
+            &mut scan,
+            is_restored,
+            bridge.as_mut(),
+            kept.as_mut(),
+            &mut last,
+            &mut report,
+        )?;
+        if let Some(corrupt) = kept.as_ref().and_then(KeptDamage::start) {
+            self.acknowledged = self.acknowledged.min(Some(corrupt));
+        }
         if let Some(bridge) = &mut bridge {
             report.end = bridge.finish(&self, report.end)?;
             let store_ms = last.map_or(clock.now_ms(), |(_, store_ms)| store_ms);
@@ -500,6 +517,9 @@ impl Survey {
         };
         let log = self.log(clock, recovered);
         log.lineage.load(report.end)?;
+        if let Some(kept) = kept {
+            kept.list(&log);
+        }
         self.reserve_offsets(&report, is_restored, checks_files, floors.as_mut())?;
         if let Some(table) = &self.offset_table {
             restore_origins(&self.queues, &table.queues, &table.origins, report.end);

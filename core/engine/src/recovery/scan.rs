@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::bad_queues::restore_without_bad_queues;
+use super::kept::KeptDamage;
 use super::new_root::may_be_unflushed;
 use super::survey::{fetches_gaps, is_new_root};
 use super::unwritten::restore_unwritten;
@@ -155,15 +156,17 @@ impl Survey {
 
     /// Reads the log from the position of `scan` to its end, and completes the queues as far as it
     /// is acknowledged. Sets `last` to the last record that was added to them. Returns true if
-    /// there is something to truncate after the end.
+    /// there is something to truncate after the end. With `kept`, it continues past corrupt
+    /// records, but the queues end there.
     ///
     /// # Errors
     /// `Corrupt` if the log is corrupt before its end and `on_damage` is `Refuse`.
-    pub(crate) fn read_log(
+    pub(super) fn read_log(
         &self,
         scan: &mut Scan,
         is_restored: bool,
         mut bridge: Option<&mut Bridge>,
+        mut kept: Option<&mut KeptDamage>,
         last: &mut Option<(Position, i64)>,
         report: &mut Recovery,
     ) -> Result<bool> {
@@ -172,7 +175,7 @@ impl Survey {
         // See `Engine::entry_limit`. During a rebuild, no offset table relies on the files.
         let has_many = is_restored && self.queues.count() > self.queues.few();
         let limit = if has_many { self.flushed() } else { Position::MAX_STORED };
-        let acknowledged = self.acknowledged.map_or(u64::MAX, Position::get);
+        let mut acknowledged = self.acknowledged.map_or(u64::MAX, Position::get);
         let truncate = loop {
             let has_bridge = bridge.is_some();
             let mut visit = |view: MessageView<'_>| {
@@ -217,6 +220,14 @@ impl Survey {
             if self.acknowledged.is_none() && is_spoiled(&self.snapshot, at)? {
                 scan.advance_to(damage.range.end);
                 report.skipped.push(Damaged { range: at..scan.position(), ..damage });
+                continue;
+            }
+            if let Some(kept) = &mut kept
+                && let Some(next) = next
+                && kept.keep(self, &stop, at..next)?
+            {
+                acknowledged = acknowledged.min(at.get());
+                scan.continue_at(next);
                 continue;
             }
             if self.is_tail(at, next)? {

@@ -36,6 +36,20 @@ pub enum Gaps {
     FetchedWithEnd,
 }
 
+/// What the caller of an opening fetches from other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Refetch {
+    /// Missing directories and segments.
+    pub gaps: Gaps,
+    /// Corrupt records that valid ones follow. The option `on_damage` applies only to the others.
+    pub corrupt_records: bool,
+}
+
+impl Refetch {
+    /// The store has no other nodes.
+    pub const NOTHING: Self = Self { gaps: Gaps::Refused, corrupt_records: false };
+}
+
 /// The files of a store, and the state that was saved when it was last open. Creating a survey
 /// changes nothing on disk, except that missing directories are created for a new store.
 #[derive(Debug)]

@@ -12,7 +12,6 @@ use spanlog::repair::{RepairPlan, Verification};
 use spanlog::report::{Replication, ReplicationState};
 use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, check, fixed_clock, survivors, try_append,
@@ -316,27 +315,6 @@ fn a_leader_that_restarts_with_a_wrong_disk_ranks_last_and_catches_up() {
         wait_for(&restarted, |_| survivors(&restarted).numbers.len() == 40);
         drop(restarted);
         machine.verify();
-    }
-}
-
-/// Without its offset table, recovery reads the whole log.
-#[test]
-fn a_member_that_has_truncated_acknowledged_records_cannot_lead() {
-    let (machines, stores, _link) = trio(true);
-    let positions = Vec::from_iter((0..9).map(|at| try_append(&stores[0], at).unwrap().position));
-    stores[1..].iter().for_each(|follower| wait_for_copy(follower, &stores[0]));
-    let killed = machines.each_ref().map(|machine| machine.with_disk(machine.disk.kill()));
-    drop(stores);
-    for (machine, position) in killed.iter().zip(&positions[3..]) {
-        machine.disk.lose(&Path::new(ROOT).join(".spanlog/queues"));
-        flip(machine, *position);
-    }
-    for _ in 0..2 {
-        let stores = killed.each_ref().map(Machine::open);
-        let reports = stores.each_ref().map(|store| report(store));
-        let is_whole = |seen: &Replication| seen.flushed > positions[8];
-        assert!(reports.iter().all(|seen| !seen.can_lead || is_whole(seen)), "{reports:?}");
-        known_fault("corrupt-ends-elect-no-leader", reports.iter().any(is_whole));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the raw log, and of replication over real connections. There is no etcd: each test is
 //! the agent of its group. `tests/cluster` has real processes, etcd and RocketMQ.
 
+mod corrupt_records;
 mod forgotten;
 mod healing;
 mod journal;

@@ -6,6 +6,7 @@
 //!
 //! No write of an index begins while the root is frozen, because readers would wait for its locks.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,10 +15,11 @@ use crate::directory::BoundedRoot;
 use crate::engine::Engine;
 use crate::engine::background::notify::notify_indexed;
 use crate::engine::background::{Next, Step};
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::ConsumeQueue;
 use crate::index::indexer::STEP_RECORDS;
 use crate::log::LogState;
+use crate::options::OnDamage;
 
 /// Batches per step that are added to the key index while no consume queue is behind.
 const STEP_BATCHES: usize = 16;
@@ -210,7 +212,9 @@ fn index_batch(engine: &Engine) -> Result<()> {
         }
         let chunk = match indexing.index_pending(pending, queues, keys, &reader, position) {
             Some(chunk) => chunk,
-            None => match indexing.index_from_log(&engine.log, queues, keys, &reader, position) {
+            None => match indexable(engine, position).and_then(|range| {
+                indexing.index_from_log(&engine.log, queues, keys, &reader, range)
+            }) {
                 Ok(chunk) => chunk,
                 Err(error) => {
                     // The records before it still become readable.
@@ -235,6 +239,24 @@ fn index_batch(engine: &Engine) -> Result<()> {
     }
     engine.indexer.publish(position, last);
     outcome
+}
+
+/// Returns what may be indexed from `position` on by reading it. A node stops at known damage:
+/// the copy that will replace a record may have another queue or offset.
+fn indexable(engine: &Engine, position: Position) -> Result<Range<Position>> {
+    let log = &engine.log;
+    let awaits_copies = log.acks.are_required() && engine.options.on_damage != OnDamage::Skip;
+    match log.damage.first_from(position).filter(|_| awaits_copies) {
+        None => Ok(position..Position::MAX_STORED),
+        Some(damaged) if position < damaged => Ok(position..damaged),
+        Some(_) => {
+            let text = "a damaged record has to be replaced by the copy of another node";
+            Err(Error::new(ErrorKind::Corrupt, text)
+                .with_advice("if no node has one, set the option on_damage to skip or truncate")
+                .at(&engine.root)
+                .with_offset(position.get()))
+        }
+    }
 }
 
 /// Adds up to `batches` batches of indexed records to the key index.

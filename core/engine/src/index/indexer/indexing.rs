@@ -11,7 +11,7 @@ use crate::index::consume_queue::{ConsumeQueue, IndexEntry, Queues};
 use crate::index::indexer::backlog::{Backlog, RecordKeys};
 use crate::index::indexer::pending::{Pending, RecordInfo};
 use crate::index::key_index::{KeyIndex, KeyWriter, hash_record};
-use crate::log::{Chunk, DamageCause, DamagedRange, Log, LogReader, read_around};
+use crate::log::{Chunk, DamageCause, DamagedRange, Log, LogReader, read_around, walk_chunk_in};
 use crate::record::MessageView;
 
 /// Records per step: enough to spread its fixed cost, and few enough not to delay a waiting
@@ -173,20 +173,21 @@ impl Indexing {
         }
     }
 
-    /// Indexes the next chunk of the log by reading it.
+    /// Indexes the first chunk of `range` by reading it.
     pub(crate) fn index_from_log(
         &mut self,
         log: &Log,
         queues: &Queues,
         keys: &KeyIndex,
         reader: &LogReader,
-        position: Position,
+        range: Range<Position>,
     ) -> Result<Chunk> {
+        let position = range.start;
         let is_writable = keys.is_writable();
         let backlog = &mut self.backlog;
         let hashes = &mut self.hashes;
         let mut end = position;
-        let chunk = log.walk_chunk(position, &mut |view| {
+        let chunk = walk_chunk_in(log, range, &mut |view| {
             queues.apply(view);
             if is_writable {
                 backlog.push_view(view, hashes);

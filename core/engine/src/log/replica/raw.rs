@@ -239,6 +239,12 @@ impl RawLog<'_> {
         }
     }
 
+    /// Removes `range` from the list of damage. Requires: its records are valid and durable, or no
+    /// longer in the log.
+    pub fn clear_damage(&self, range: &Range<Position>) {
+        self.log.damage.replace(range, &[], self.log.directories.segment_len());
+    }
+
     /// Fails, and has the record repaired, if it is corrupt and [`RawLog::expects_repair`].
     pub fn check_repaired(&self, view: &MessageView<'_>) -> Result<()> {
         if !self.expects_repair() || view.verify().is_ok() {

@@ -141,42 +141,28 @@ fn the_end_of_a_crash_returns_in_a_read_only_directory() {
     }
 }
 
-/// The first attempt leaves a padding in the cache. A second flush fails if the file system is
-/// read-only, and otherwise succeeds without writing anything.
+/// The second flush of the first attempt leaves a padding in the cache. Another flush fails if the
+/// file system is read-only, and otherwise succeeds without writing anything.
 #[test]
 fn a_segment_whose_sealing_was_not_flushed_returns_in_a_read_only_directory() {
-    let mut copies = 0;
-    for has_role in [true, false] {
-        for nth in 1..8 {
-            println!("role: {has_role}, flush {nth}");
-            let (machine, store, dir) = bridged();
-            machine.end_faults();
-            machine.disk.fail_nth(Operation::Sync, nth, Failure::Io);
-            dbg!(spanlog_tests::warnings::with_warnings(|| machine.probe_after(&store, 60_000)));
-            if has_role {
-                store.set_role(&dir, Role::ReadOnly).unwrap();
-            } else {
-                machine.mem.set_read_only(&dir, true);
-            }
-            dbg!(
-                spanlog_tests::warnings::with_warnings(|| bring_back(&machine, &store)),
-                store
-                    .disks()
-                    .unwrap()
-                    .iter()
-                    .map(|d| (d.path.clone(), d.offline.clone()))
-                    .collect::<Vec<_>>(),
-                machine.disk.fired(),
-                store.losses()
-            );
-            check(&store, 0..60);
-            copies += store.segments().unwrap().iter().filter(|one| is_copy(&one.path)).count();
-            store.flush().unwrap();
-            let crashed = Arc::new(machine.mem.crash(&mut || false));
-            check(&open(&crashed, bare_options()).unwrap(), 0..60);
+    for (has_role, nth) in [(true, 1), (true, 2), (false, 1), (false, 2)] {
+        println!("role: {has_role}, flush {nth}");
+        let (machine, store, dir) = bridged();
+        machine.end_faults();
+        machine.disk.fail_nth(Operation::Sync, nth, Failure::Io);
+        machine.probe_after(&store, 60_000);
+        if has_role {
+            store.set_role(&dir, Role::ReadOnly).unwrap();
+        } else {
+            machine.mem.set_read_only(&dir, true);
         }
+        bring_back(&machine, &store);
+        check(&store, 0..60);
+        assert!(store.segments().unwrap().iter().any(|one| is_copy(&one.path)));
+        store.flush().unwrap();
+        let crashed = Arc::new(machine.mem.crash(&mut || false));
+        check(&open(&crashed, bare_options()).unwrap(), 0..60);
     }
-    assert!(copies >= 2, "no flush of the segment has failed");
 }
 
 fn is_copy(segment: &Path) -> bool {

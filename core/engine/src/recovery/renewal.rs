@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::files::segment::Segment;
 use crate::files::segment::name::is_moving;
 use crate::log::{KnownEnd, Sectors, renew_segment};
-use crate::options::OnDamage;
+use crate::options::{OnDamage, Role};
 
 /// Renews the segments that still have to be written or flushed, if the operator accepts to skip
 /// damage. Returns true if files have changed.
@@ -60,8 +60,8 @@ pub fn renew(survey: &Survey, segment: &Arc<Segment>, from: Position) -> Result<
 /// Returns true if a repair may [`finish_move`], so that it can renew the segment.
 #[must_use]
 pub fn can_finish_move(survey: &Survey, segment: &Segment) -> bool {
-    let drives = survey.directories.drives();
-    let is_writable = survey.directories.all().iter().all(|one| drives.is_writable(one.id));
+    let directories = survey.directories.registry().directories;
+    let is_writable = directories.iter().all(|one| one.role != Role::ReadOnly);
     is_moving(segment.path()) && is_writable && survey.is_complete()
 }
 

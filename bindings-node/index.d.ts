@@ -2974,22 +2974,6 @@ export interface ParkedMessage {
   position: bigint;
 }
 
-/** Describes the entries after the previous part, up to and including a key. */
-export interface Part {
-  /**  */
-  lastKey: string;
-  /**  */
-  hash: number;
-}
-
-/** The place of a copy of the map in the log. */
-export interface Place {
-  /** The offset of the first record of changes that the copy may lack. */
-  next: bigint;
-  /** The log has all changes in the copy before this position. */
-  end: bigint;
-}
-
 /** The highest threshold in effect on a disk. Each level includes the lower ones. */
 export type Pressure =
   /** Usage is below all thresholds, or unknown. */
@@ -3237,6 +3221,11 @@ export interface Replication {
    * It stops at half of `peerTimeout`.
    */
   stalledMs: number;
+  /**
+   * True while a long response of its leader is arriving slowly. The leader cannot see that
+   * progress.
+   */
+  isReceiving: boolean;
   /** The bytes of its log that are damaged, offline or lost. It fetches them from other nodes. */
   missingBytes: number;
   /** The bytes that it has fetched in place of such ones since it was opened. */

@@ -771,19 +771,6 @@ class ParkedMessage:
     position: int
 
 
-@dataclass(frozen=True, slots=True)
-class Place:
-    """The place of a copy of the map in the log.
-
-    Attributes:
-        next: The offset of the first record of changes that the copy may lack.
-        end: The log has all changes in the copy before this position.
-    """
-
-    next: int
-    end: int
-
-
 # The highest threshold in effect on a disk. Each level includes the lower ones.
 Pressure = Literal[
     "none",
@@ -975,6 +962,8 @@ class Replication:
             disk has failed or hangs.
         stalled: Time for which successive reports have found its log writing without progress, in
             seconds. It stops at half of `peer_timeout`.
+        is_receiving: True while a long response of its leader is arriving slowly. The leader cannot
+            see that progress.
         missing_bytes: The bytes of its log that are damaged, offline or lost. It fetches them from
             other nodes.
         fetched_bytes: The bytes that it has fetched in place of such ones since it was opened.
@@ -1006,6 +995,7 @@ class Replication:
     min_followers: int
     can_lead: bool
     stalled: float
+    is_receiving: bool
     missing_bytes: int
     fetched_bytes: int
     is_poisoned: bool

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::disk::{Access, Disk, first_unwritten, is_out_of_resources};
+use spanlog_engine::disk::{Access, Disk, first_lost_byte, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::segment::Segment;
 use spanlog_engine::log::{Log, may_lack_write};
@@ -79,7 +79,7 @@ fn flush_and_compare(
             log::warn!("cannot make the last records of the source durable: {error}");
             (start < end).then_some(start)
         }
-        _ => first_unwritten(file.as_ref(), start..end)?,
+        _ => first_lost_byte(file.as_ref(), start..end)?,
     };
     Ok(lost.map(|offset| segment.base() + offset))
 }

@@ -723,7 +723,7 @@ impl Journal {
     }
 
     /// Prepares for following a leader, durably. A map with changes that the log lacks, perhaps
-    /// after a truncation, is incomplete until it has got that of the leader.
+    /// after a truncation, is incomplete until it has received the leader's map.
     #[cfg(feature = "replication")]
     pub fn start_following(&self) -> Result<()> {
         if !self.is_usable() {
@@ -765,6 +765,13 @@ impl Journal {
             // This node may have forgotten other topics than the last leader.
             self.hide_deleted()?;
         }
+        if may_differ {
+            self.set_all_unlogged()?;
+        }
+        if self.is_incomplete() {
+            // After a crash, nothing else would show that the followers have another map.
+            self.flush()?;
+        }
         let origin = (ORIGIN.to_owned(), Some(self.origin().to_be_bytes().to_vec()));
         let policy = (POLICY.to_owned(), Some(encode_policy(&self.engine)?));
         self.with(|state| {
@@ -772,11 +779,7 @@ impl Journal {
             let mut changes = vec![origin, policy, (INCOMPLETE.to_owned(), None)];
             changes.retain(|(key, value)| state.content.values().get(key) != value.as_deref());
             state.write(&self.engine, &mut changes, true)
-        })?;
-        if may_differ {
-            self.set_all_unlogged()?;
-        }
-        Ok(())
+        })
     }
 
     /// Writes the whole map to the log.

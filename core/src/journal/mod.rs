@@ -70,5 +70,5 @@ pub(crate) use snapshots::Snapshots;
 pub(crate) use state::{journal_path, needed_capacity};
 pub(crate) use topics::{EXPIRED, LIMITS, Limits, decode_expiration};
 #[cfg(feature = "replication")]
-pub(crate) use transfer::{Part, Place, Receiver, Sender};
+pub(crate) use transfer::{MapVersion, Part, Receiver, Sender};
 pub(crate) use values::Values;

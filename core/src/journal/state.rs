@@ -68,7 +68,7 @@ pub(super) struct State {
     /// The engine has deletions for which the map has had no file.
     pub lacks_deletions: bool,
     pub unpublished: Unpublished,
-    /// The store has begun to follow, and has not led since. What it changes is its own affair.
+    /// The store has begun to follow, and has not led since. Its changes need not be logged.
     pub has_leader: bool,
     /// The number of the active segment at the last [`State::save_after_roll`].
     saved_segment: u64,

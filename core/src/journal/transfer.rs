@@ -1,11 +1,11 @@
-//! Brings the map of a follower up to that of its leader, outside the log (decision 135).
+//! Brings the map of a node up to that of another one, usually its leader, outside the log.
 //!
-//! The leader cuts a copy of its map into parts, and names each by its last key and a hash. The
+//! The leader splits a copy of its map into parts, and names each by its last key and a hash. The
 //! follower fetches only those that differ from its own entries. It then applies the records of
 //! changes that follow the copy, as recovery does with the file.
 
 use std::hash::{DefaultHasher, Hasher};
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
@@ -18,9 +18,9 @@ use crate::journal::map::Journal;
 /// A part ends with the entry that reaches this length.
 const PART_BYTES: usize = 256 << 10;
 
-/// The place of a copy of the map in the log.
+/// Which records of changes a copy of the map reflects.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Place {
+pub struct MapVersion {
     /// The offset of the first record of changes that the copy may lack.
     next: u64,
     /// The log has all changes in the copy before this position.
@@ -47,12 +47,18 @@ pub struct Sender {
 /// The follower's side of a transfer.
 #[derive(Debug)]
 pub struct Receiver {
-    place: Place,
+    version: MapVersion,
     /// The map of the follower when the transfer began.
     old: Content,
     new: Content,
     /// The key after which the next part begins.
     after: Bound<String>,
+}
+
+impl MapVersion {
+    pub fn end(self) -> Position {
+        self.end
+    }
 }
 
 impl Sender {
@@ -95,7 +101,9 @@ impl Receiver {
 
     /// Adds the next `part`, whose entries are `bytes`.
     pub fn add(&mut self, part: Part, bytes: &[u8]) -> Result<()> {
-        let Some(changes) = decode_changes(bytes) else {
+        let after = self.after.as_ref();
+        let is_next = (after, Bound::Unbounded).contains(&part.last_key);
+        let Some(changes) = decode_changes(bytes).filter(|_| is_next) else {
             let text = "the leader has sent invalid cursors or state";
             return Err(Error::new(ErrorKind::Corrupt, text));
         };
@@ -108,33 +116,39 @@ impl Receiver {
 
     /// Returns the position up to which the log has to be indexed for [`Journal::install`].
     pub fn end(&self) -> Position {
-        self.place.end
+        self.version.end
     }
 }
 
 impl Journal {
-    /// Begins a transfer of the map of a leader. Fails if the log cannot take its last changes.
-    pub fn send(&self) -> Result<(Sender, Place)> {
+    /// Begins a transfer of the map. Fails if the log cannot take its last changes.
+    pub fn send(&self) -> Result<(Sender, MapVersion)> {
         let content = self.with(|state| Ok(state.content.clone()))?;
-        let place = Place { next: content.moment.next, end: self.publish()? };
-        Ok((Sender { content, after: Bound::Unbounded, bytes: Vec::new() }, place))
+        // A map that was loaded may already reflect records that are not visible again yet.
+        let end =
+            if content.has_unlogged() { self.publish()? } else { self.engine.log().appended() };
+        let version = MapVersion { next: content.moment.next, end };
+        Ok((Sender { content, after: Bound::Unbounded, bytes: Vec::new() }, version))
     }
 
-    /// Begins to receive the leader's map at this `place`.
-    pub fn receive(&self, place: Place) -> Result<Receiver> {
+    /// Begins to receive this `version` of the leader's map.
+    pub fn receive(&self, version: MapVersion) -> Result<Receiver> {
         let old = self.with(|state| Ok(state.content.clone()))?;
-        Ok(Receiver { place, old, new: Content::default(), after: Bound::Unbounded })
+        Ok(Receiver { version, old, new: Content::default(), after: Bound::Unbounded })
     }
 
     /// Replaces the map with one that was received completely. [`Journal::follow`] makes that
     /// durable.
     pub fn install(&self, receiver: Receiver) -> Result<()> {
-        let Receiver { place, new, .. } = receiver;
-        assert!(place.end <= self.engine.indexed(), "the map is never ahead of the log");
+        let Receiver { version, new, .. } = receiver;
+        assert!(version.end <= self.engine.indexed(), "the map is never ahead of the log");
         self.with(|state| {
             state.content = new;
-            state.restart(Moment { position: self.engine.log().visible().end(), next: place.next });
-            state.content.set_logged(place.next);
+            state.restart(Moment {
+                position: self.engine.log().visible().end(),
+                next: version.next,
+            });
+            state.content.set_logged(version.next);
             state.has_new_deletions = true;
             state.catch_up(&self.engine)
         })

@@ -14,13 +14,13 @@ use spanlog_engine::options::millis;
 use spanlog_engine::recovery::condemn_log;
 
 use crate::encoding::Bytes;
-use crate::journal::{Part, Place, Receiver};
 use crate::replication::acks::set_replicated;
 use crate::replication::compare::{find_difference, last_record};
 use crate::replication::copies::{may_be_damage, read_records};
 use crate::replication::epochs::{common_end, epoch_at, last_number};
 use crate::replication::forget::{LeaderLog, forget_before, forget_skipped};
 use crate::replication::incoming::append_whole;
+use crate::replication::map_transfer::Transfer;
 use crate::replication::network::Network;
 use crate::replication::node::{CurrentRole, Node, diverged, waiting};
 use crate::replication::protocol::{Fetch, Peer, Records, Request, Status};
@@ -45,16 +45,6 @@ struct Upstream<'a> {
     turn: u64,
     peer: Peer,
     status: Status,
-}
-
-/// How far the follower is in getting the leader's cursors and state.
-#[derive(Debug)]
-enum Transfer {
-    /// It needs none, or the leader cannot begin one.
-    None,
-    Receiving(Receiver),
-    /// It has all parts, and waits for the records that they reflect.
-    Received(Receiver),
 }
 
 /// Copies the log of the leader at `address`, until an error occurs or the role changes. `group` is
@@ -268,37 +258,6 @@ impl Upstream<'_> {
         Ok(journal.is_incomplete())
     }
 
-    /// Takes the next step of a transfer. That is short, because appends may wait for the next
-    /// fetch.
-    fn advance(&mut self, transfer: Transfer) -> Result<Transfer> {
-        let node = self.node;
-        match transfer {
-            Transfer::None => match self.peer.call::<Option<Place>>(Request::Map)? {
-                Some(place) => node.journal.receive(place).map(Transfer::Receiving),
-                None => Ok(Transfer::None),
-            },
-            Transfer::Receiving(mut receiver) => {
-                let Some(part) = self.peer.call::<Option<Part>>(Request::NextPart)? else {
-                    return self.advance(Transfer::Received(receiver));
-                };
-                match receiver.find(&part) {
-                    Some(bytes) => receiver.add(part, &bytes)?,
-                    None => receiver.add(part, self.peer.call::<Bytes>(Request::Entries)?.0)?,
-                }
-                Ok(Transfer::Receiving(receiver))
-            }
-            Transfer::Received(receiver) => {
-                let _changing = node.lock_in(self.turn)?;
-                node.engine.index_if_possible();
-                if node.engine.indexed() < receiver.end() {
-                    return Ok(Transfer::Received(receiver));
-                }
-                node.journal.install(receiver)?;
-                Ok(Transfer::None)
-            }
-        }
-    }
-
     /// Fetches records for as long as that works.
     fn copy(&mut self, port: Option<u16>) -> Result<()> {
         let node = self.node;
@@ -326,12 +285,12 @@ impl Upstream<'_> {
         let mut transfer = Transfer::None;
         loop {
             fetch.lacks_records = lacks_journal || node.state.lock().lacks_records;
-            if matches!(transfer, Transfer::Receiving(_)) {
+            if matches!(transfer, Transfer::Receiving(..)) {
                 fetch.wait_ms = 0;
             } else if fetch.lacks_records {
                 fetch.wait_ms = fetch.wait_ms.min(millis(HEALING_PAUSE));
             }
-            let records: Records<'_> = self.peer.call(Request::Fetch(fetch))?;
+            let records: Records<'_> = node.download(&mut self.peer, Request::Fetch(fetch))?;
             let changing = node.lock_in(self.turn)?;
             let is_stopped = !store(node, fetch.position, &records)?;
             node.grants.follow(records.grant, records.end);
@@ -355,7 +314,11 @@ impl Upstream<'_> {
             if is_stopped {
                 node.wait_while(FULL_PAUSE, |state| state.turn == self.turn);
             }
-            transfer = if lacks_journal { self.advance(transfer)? } else { Transfer::None };
+            transfer = if lacks_journal {
+                transfer.advance(node, &mut self.peer)?
+            } else {
+                Transfer::None
+            };
             lacks_journal = self.lacks_journal(node.journal.is_incomplete())?;
             fetch.wanted = node.grants.wanted();
             fetch.is_short = engine.directories().shortage().is_short();

@@ -18,6 +18,7 @@ use spanlog_engine::read::{ReadLimits, read_queue};
 
 use crate::replication::copies::{Fetched, PeerSource, peer_addresses, read_records};
 use crate::replication::incoming::{end_after, left_in_segment};
+use crate::replication::map_transfer::{PEER_PAUSE, fetch_from_peer, needs_peer};
 use crate::replication::membership::Epoch;
 use crate::replication::network::Network;
 use crate::replication::node::{CurrentRole, Node, scrub_if_short};
@@ -62,7 +63,8 @@ pub fn keep_healing(node: &Node, network: &Network, peers: &Peers) {
         pause: FIRST_PAUSE,
     };
     while !node.engine.is_closed() {
-        peers.notifier.wait(healing.step());
+        let pause = healing.step();
+        peers.notifier.wait(pause.min(healing.heal_map()));
     }
 }
 
@@ -125,16 +127,23 @@ impl Healing<'_> {
     fn heal_unacknowledged(&self, range: &Range<Position>) -> Result<()> {
         let node = self.node;
         let mut position = range.start;
+        let peers = self.sources();
         'records: while position < range.end {
             let epochs = node.member().epochs;
-            for peer in self.sources() {
-                let bytes = peer.read(position..range.end).unwrap_or_default();
-                if !bytes.is_empty() {
-                    position = self.patch(&Fetched { position, bytes }, &epochs)?;
-                    continue 'records;
+            let mut denials = 0;
+            for peer in &peers {
+                match peer.read(position..range.end) {
+                    Ok(bytes) if !bytes.is_empty() => {
+                        position = self.patch(&Fetched { position, bytes }, &epochs)?;
+                        continue 'records;
+                    }
+                    Err(error) if !matches!(error.kind(), ErrorKind::Gone | ErrorKind::Invalid) => {
+                    }
+                    _ => denials += 1,
                 }
             }
-            if !self.addresses.is_empty() {
+            // A node that does not answer may have the record.
+            if denials > 0 && denials == peers.len() {
                 let state = &mut *node.state.lock();
                 let earlier = state.unmatched.filter(|at| is_damaged(&node.engine, *at));
                 state.unmatched = Some(earlier.map_or(position, |at| at.min(position)));
@@ -157,6 +166,19 @@ impl Healing<'_> {
         let healed = position..end_after(engine, position, &read_records(engine, position, end)?);
         engine.log().raw().clear_damage(&healed);
         Ok(healed.end)
+    }
+
+    /// Asks the peers for cursors and state that no leader can supply. Returns the time until that
+    /// is due again.
+    fn heal_map(&self) -> Duration {
+        for address in &self.addresses {
+            if needs_peer(self.node)
+                && let Err(error) = fetch_from_peer(self.node, self.network, address)
+            {
+                log::debug!("cannot fetch the cursors and the state from {address}: {error}");
+            }
+        }
+        if self.node.journal.is_incomplete() { PEER_PAUSE } else { Duration::MAX }
     }
 
     fn sources(&self) -> Vec<PeerSource<'_>> {

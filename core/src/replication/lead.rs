@@ -12,16 +12,17 @@ use spanlog_engine::read::Watcher;
 use spanlog_engine::record::is_system_topic;
 
 use crate::encoding::{Bytes, decode};
-use crate::journal::{Part, Place, Sender};
+use crate::journal::{Part, Sender};
 use crate::replication::copies::{read_copy, read_for_follower};
 use crate::replication::epochs::is_restart_at;
 use crate::replication::followers::Follower;
 use crate::replication::incoming::{end_after, valid_len};
+use crate::replication::map_transfer::offer;
 use crate::replication::membership::Membership;
 use crate::replication::network::Stream;
 use crate::replication::node::{CurrentRole, Node, NodeState, diverged};
 use crate::replication::protocol::{
-    FETCH_BYTES, Fetch, MAX_REQUEST_BYTES, Records, Request, Status, receive, send,
+    FETCH_BYTES, Fetch, MAX_REQUEST_BYTES, MapOffer, Records, Request, Status, receive, send,
 };
 
 /// Queues in one response.
@@ -34,8 +35,6 @@ const MAX_WAIT: Duration = Duration::from_secs(4);
 pub struct Session<'a> {
     node: &'a Node,
     address: SocketAddr,
-    /// The turn in which the last [`Fetch`] was answered.
-    turn: Option<u64>,
     /// The copy of the journal's map that the follower is fetching.
     transfer: Option<Sender>,
     /// The end of the records that were sent last.
@@ -52,7 +51,6 @@ impl<'a> Session<'a> {
         Self {
             node,
             address,
-            turn: None,
             transfer: None,
             sent_end: Position::ZERO,
             lacks_records: false,
@@ -65,7 +63,7 @@ impl<'a> Session<'a> {
         let node = self.node;
         let mut frame = Vec::new();
         loop {
-            receive(stream, &mut frame, MAX_REQUEST_BYTES)?;
+            receive(stream, &mut frame, MAX_REQUEST_BYTES, &mut || {})?;
             let bytes = match decode(&frame)? {
                 Request::Read(position) => read_unverified(node, position),
                 Request::Offsets(position, known) => self.offsets(position, known),
@@ -97,19 +95,11 @@ impl<'a> Session<'a> {
     }
 
     /// See [`Request::Map`].
-    fn begin_transfer(&mut self) -> Option<Place> {
-        let node = self.node;
-        let turn = self.turn?;
-        // Until a leader has taken over, its map may lack the end of its log.
-        let is_leading = || node.state.lock().leading_turn() == Some(turn);
-        if !is_leading() {
-            return None;
-        }
-        let sent = node.journal.send();
+    fn begin_transfer(&mut self) -> Option<MapOffer> {
         let log_error = |error: &Error| log::debug!("cannot send the cursors and state: {error}");
-        let (sender, place) = sent.inspect_err(log_error).ok()?;
+        let (sender, offer) = offer(self.node).inspect_err(log_error).ok()?;
         self.transfer = Some(sender);
-        is_leading().then_some(place)
+        Some(offer)
     }
 
     /// See [`Request::NextPart`].
@@ -162,7 +152,6 @@ impl<'a> Session<'a> {
         let name = fetch.store_id.to_string();
         self.lacks_records = fetch.lacks_records;
         self.acknowledge(turn, fetch.position, (fetch.incarnation, name), fetch.port)?;
-        self.turn = Some(turn);
         // The copy would otherwise keep its memory.
         self.transfer.take_if(|_| !fetch.lacks_records);
         let is_draining = self.note_room(fetch);

@@ -7,9 +7,9 @@
 //! (`follow`), and each request acknowledges what it has flushed. The leader answers (`lead`), and
 //! tells the engine what its `followers` have (`acks`): only that is visible to readers. It also
 //! `grants` what they may delete, and they `forget` the topics that it does. `epochs` finds where
-//! two logs part, `healing` replaces damage by the `copies` of peers, and `master` and `slave`
-//! speak RocketMQ's HA protocol. Without the Cargo feature `replication`, only `agent_file`,
-//! `assignment`, `membership` and `report` remain.
+//! two logs part, `healing` replaces damage by the `copies` of peers, `map_transfer` fetches
+//! cursors and state, and `master` and `slave` speak RocketMQ's HA protocol. Without the Cargo
+//! feature `replication`, only `agent_file`, `assignment`, `membership` and `report` remain.
 //!
 //! # Lock order
 //!
@@ -41,6 +41,8 @@ mod healing;
 mod incoming;
 #[cfg(feature = "replication")]
 mod lead;
+#[cfg(feature = "replication")]
+mod map_transfer;
 #[cfg(feature = "replication")]
 mod master;
 mod membership;

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Deserialize;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::ranges::joined;
@@ -27,6 +28,7 @@ use crate::replication::grants::Grants;
 use crate::replication::incoming::Incoming;
 use crate::replication::membership::Membership;
 use crate::replication::network::Stream;
+use crate::replication::protocol::{Peer, Request};
 use crate::replication::report::{Promotion, Replication, ReplicationState};
 
 /// How long a leader that hands over waits for running appends.
@@ -34,6 +36,12 @@ const DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// A member whose role was not confirmed for this long reports that it lacks its coordinator.
 pub const ASSIGNMENT_TIME: Duration = Duration::from_secs(5);
+
+/// A response is slow if its parts arrive over a longer time than this.
+const SLOW_RESPONSE: Duration = Duration::from_millis(250);
+
+/// A node counts as receiving for this long after a part of a slow response.
+const RECEIVING_TIME: Duration = Duration::from_millis(1500);
 
 /// A log of at most this length is scrubbed whenever there is a reason for doubt.
 const SHORT_LOG_BYTES: u64 = 1 << 30;
@@ -93,6 +101,8 @@ pub(super) struct NodeState {
     pub healing_error: Option<String>,
     /// See [`Replication::fetched_bytes`].
     pub fetched_bytes: u64,
+    /// See [`Replication::is_receiving`].
+    receiving_until: Deadline,
     /// `flushed` at the last reports, if they all found a write under way, and when that hangs.
     writing: Option<(Position, Deadline)>,
     /// `state`, `problem`, `leader_end` and `diverged_at`, unless the node leads.
@@ -189,6 +199,7 @@ impl Node {
             lacks_records: false,
             healing_error: None,
             fetched_bytes: 0,
+            receiving_until: Deadline::after(Duration::ZERO),
             writing: None,
             report: Replication::default(),
         };
@@ -360,7 +371,7 @@ impl Node {
         let is_elected = self.options().group.is_some() && !is_forced;
         self.journal.take_over(!is_restart && !is_elected)?;
         (self.set_fenced)(false);
-        // A follower must not become the leader with changes that this node never got.
+        // The followers get the changes of this takeover even if nothing is appended.
         self.journal.step(engine.clock().now_ms());
         let mut state = self.state.lock();
         if let CurrentRole::Leader { takeover, .. } = &mut state.role {
@@ -373,6 +384,20 @@ impl Node {
         // Readers come here now, so the log is checked for corrupt records.
         scrub_if_short(engine);
         Ok(())
+    }
+
+    /// Calls `peer` for a response that may be long, and reports its progress meanwhile.
+    pub(super) fn download<'a, T: Deserialize<'a>>(
+        &self,
+        peer: &'a mut Peer,
+        request: Request,
+    ) -> Result<T> {
+        let mut slow_from = None;
+        peer.call_observed(request, &mut || {
+            if slow_from.get_or_insert(Deadline::after(SLOW_RESPONSE)).remaining().is_zero() {
+                self.state.lock().receiving_until = Deadline::after(RECEIVING_TIME);
+            }
+        })
     }
 
     /// Sets what the node reports in `turn`, and logs changes.
@@ -452,7 +477,7 @@ impl Node {
                     if log.acks().lacks_followers() || followers.has_absent() {
                         report.problem = Some("too few followers are in sync".into());
                     } else if followers.connected.values().any(|one| one.lacks_records) {
-                        report.problem = Some("a follower lacks records until it is healed".into());
+                        report.problem = Some("a follower lacks records or state for now".into());
                     }
                 }
                 let now_ms = engine.clock().steady_ms();
@@ -494,6 +519,7 @@ impl Node {
             min_followers: state.options.min_followers,
             can_lead: can_write && (is_right && has_segments && can_index || is_forced),
             stalled_ms: millis(stalled),
+            is_receiving: !state.receiving_until.remaining().is_zero(),
             missing_bytes,
             fetched_bytes: state.fetched_bytes,
             is_poisoned: log.status().is(LogState::Poisoned),

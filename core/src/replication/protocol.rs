@@ -9,6 +9,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::encoding::{Bytes, decode, encode};
+use crate::journal::MapVersion;
 use crate::replication::grants::Grant;
 use crate::replication::membership::{Epoch, are_valid};
 use crate::replication::network::{Network, Stream};
@@ -19,6 +20,9 @@ pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x06";
 
 /// Bytes of the log in one response, unless its first record is longer.
 pub const FETCH_BYTES: u64 = 1 << 20;
+
+/// A frame is read in parts of this length. One takes a second at 256 kbit/s.
+const PART_BYTES: u64 = 32 << 10;
 
 /// The longest request.
 pub const MAX_REQUEST_BYTES: u64 = 1024;
@@ -46,8 +50,8 @@ pub enum Request {
     Diverged(Position),
     /// Returns [`Records`].
     Fetch(Fetch),
-    /// Begins a transfer of the journal's map, after a [`Fetch`]. Returns its
-    /// [`Place`](crate::journal::Place), or `None` if the receiver cannot send it now.
+    /// Begins a transfer of the journal's map. Returns a [`MapOffer`], or `None` if the receiver
+    /// cannot send it now.
     Map,
     /// Returns the next [`Part`](crate::journal::Part) of that map, or `None` after the last.
     NextPart,
@@ -108,6 +112,14 @@ pub struct Records<'a> {
     pub bytes: Bytes<'a>,
 }
 
+/// A copy of the journal's map that another node can send.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct MapOffer {
+    pub version: MapVersion,
+    /// The epoch of the last record that it reflects.
+    pub epoch: Option<Epoch>,
+}
+
 impl Status {
     /// Checks the numbers of another node, so that calculations with them cannot overflow.
     fn check(&self) -> Result<()> {
@@ -149,8 +161,17 @@ impl Peer {
 
     /// Sends a request, and returns the response.
     pub fn call<'a, T: Deserialize<'a>>(&'a mut self, request: Request) -> Result<T> {
+        self.call_observed(request, &mut || {})
+    }
+
+    /// Like [`Peer::call`], and calls `observe` after each part of the response.
+    pub fn call_observed<'a, T: Deserialize<'a>>(
+        &'a mut self,
+        request: Request,
+        observe: &mut dyn FnMut(),
+    ) -> Result<T> {
         send(&mut self.stream, &request)?;
-        receive(&mut self.stream, &mut self.frame, MAX_RESPONSE_BYTES)?;
+        receive(&mut self.stream, &mut self.frame, MAX_RESPONSE_BYTES, observe)?;
         decode::<Result<T>>(&self.frame)?
     }
 
@@ -168,8 +189,13 @@ pub fn send(stream: &mut Stream, value: &impl Serialize) -> Result<()> {
     stream.write_all(&[&(frame.len() as u32).to_be_bytes(), frame.as_slice()].concat())
 }
 
-/// Replaces `frame` by the next request or response.
-pub fn receive(stream: &mut Stream, frame: &mut Vec<u8>, max_bytes: u64) -> Result<()> {
+/// Replaces `frame` by the next request or response, and calls `observe` after each part of it.
+pub fn receive(
+    stream: &mut Stream,
+    frame: &mut Vec<u8>,
+    max_bytes: u64,
+    observe: &mut dyn FnMut(),
+) -> Result<()> {
     let mut len = [0; 4];
     stream.read_exact(&mut len)?;
     let len = u64::from(u32::from_be_bytes(len));
@@ -182,8 +208,9 @@ pub fn receive(stream: &mut Stream, frame: &mut Vec<u8>, max_bytes: u64) -> Resu
     // In parts, so that only bytes that arrive take memory.
     while (frame.len() as u64) < len {
         let done = frame.len();
-        frame.resize(len.min(done as u64 + FETCH_BYTES) as usize, 0);
+        frame.resize(len.min(done as u64 + PART_BYTES) as usize, 0);
         stream.read_exact(&mut frame[done..])?;
+        observe();
     }
     Ok(())
 }

@@ -63,6 +63,9 @@ pub struct Replication {
     /// Time for which successive reports have found its log writing without progress, in
     /// milliseconds. It stops at half of `peer_timeout`.
     pub stalled_ms: u64,
+    /// True while a long response of its leader is arriving slowly. The leader cannot see that
+    /// progress.
+    pub is_receiving: bool,
     /// The bytes of its log that are damaged, offline or lost. It fetches them from other nodes.
     pub missing_bytes: u64,
     /// The bytes that it has fetched in place of such ones since it was opened.

@@ -143,7 +143,7 @@ impl LocalStore {
     ) -> Result<(Self, Option<Rewind>)> {
         // First, so that an invalid certificate or an occupied port creates no store.
         let network = Replica::network(options)?;
-        let store = Self::recover_with_gaps(disk, clock, root, options, rewind, refetch)
+        let store = Self::recover_refetching(disk, clock, root, options, rewind, refetch)
             .map_err(with_remedy)?;
         let rewind = store.replica.start(network)?;
         Ok((store, rewind))
@@ -159,7 +159,7 @@ impl LocalStore {
     ) -> Result<Self> {
         let gaps = if rewind.is_some() { Gaps::Refused } else { Gaps::Fetched };
         let refetch = Refetch { gaps, corrupt_records: false };
-        Self::recover_with_gaps(disk, clock, root, options, rewind, refetch)
+        Self::recover_refetching(disk, clock, root, options, rewind, refetch)
     }
 
     /// See [`Store::give_up_end`](crate::Store::give_up_end).
@@ -170,11 +170,11 @@ impl LocalStore {
         let clock = Arc::new(Clock::system());
         // First, so that no crash leaves a shorter log that could win an election.
         save_lack_of_end(disk.as_ref(), root)?;
-        Self::recover_with_gaps(disk, &clock, root, &options, None, refetch).map(drop)
+        Self::recover_refetching(disk, &clock, root, &options, None, refetch).map(drop)
     }
 
     /// `refetch` applies only to a member of a group.
-    fn recover_with_gaps(
+    fn recover_refetching(
         disk: &Arc<dyn Disk>,
         clock: &Arc<Clock>,
         root: &Path,

@@ -394,6 +394,10 @@ impl RepairPlan {
         claim_links(disk.as_ref(), root, options.adopt)?;
         let dirs = snapshot.segments().iter().filter_map(|segment| segment.path().parent());
         let mut dirs: Vec<_> = dirs.map(Path::to_owned).collect();
+        if self.actions.iter().any(|action| matches!(action, RepairAction::FinishMove { .. })) {
+            let directories = self.survey.directories.registry().directories;
+            dirs.extend(directories.into_iter().map(|directory| directory.path));
+        }
         dirs.sort();
         dirs.dedup();
         if !options.adopt {

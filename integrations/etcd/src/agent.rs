@@ -13,7 +13,7 @@ use spanlog::{Error, ErrorKind, Options, Result, Store};
 
 use crate::args::{EtcdArgs, invalid};
 use crate::decide::{Decider, Decision, Identity, Stage, is_idle};
-use crate::keys::{Memory, NODES, Node, SEGMENT_SIZE, STATE, View};
+use crate::keys::{Memory, NODES, Node, ROUND, SEGMENT_SIZE, STATE, View};
 use crate::memory;
 use crate::session::Session;
 
@@ -82,7 +82,8 @@ impl Agent {
         options.peer_listen = address.parse().ok();
         let name = args.advertise.clone().unwrap_or(address);
         let saved = memory::load(&disk, store.root());
-        let memory = saved.clone().unwrap_or(Memory { store: report.incarnation, group: None });
+        let memory =
+            saved.clone().unwrap_or(Memory { store: report.incarnation, ..Memory::default() });
         let site = memory::site(store.root(), memory.store)?;
         let identity = Identity { name: name.clone(), site, client_address };
         let worker = Worker {
@@ -173,14 +174,17 @@ impl Worker {
         let report = join(&self.store, &self.options)?;
         let lease = self.session.keep_lease();
         let now_ms = self.start.elapsed().as_millis() as u64;
-        let Decision { assignment, swap, node } =
+        let Decision { assignment, swap, node, round } =
             self.decider.decide(view.as_ref(), &report, now_ms);
         let role = assignment.as_ref().map(|assignment| &assignment.role);
         let ends_role = matches!(role, Some(NodeRole::Waiting { .. })) && !is_idle(&report);
         // A store that fails must still be able to give up its leadership.
         let saved = self.save_memory();
         let assigned = assignment.map_or(Ok(()), |assignment| self.store.assign(&assignment));
-        let Some(view) = view else { return assigned.map(|()| false) };
+        let Some(view) = view else { return assigned.and(saved).map(|()| ends_role) };
+        if let Some(round) = round {
+            self.session.put(ROUND, &round, 0);
+        }
         if let Some(group) = &swap
             && self.session.swap(STATE, view.revision, group, 0)
         {

@@ -25,6 +25,9 @@ const PROMPT_MS: u64 = 500;
 /// because an election would not ask the other nodes for what they have acknowledged.
 const NOBODY: u64 = 1;
 
+/// Time without a change of the set after which a former member counts as removed.
+const REMOVAL_MS: u64 = 600_000;
+
 /// What the agent has to do, in this order.
 #[derive(Debug, Default)]
 pub struct Decision {
@@ -34,6 +37,8 @@ pub struct Decision {
     pub swap: Option<Group>,
     /// What the key of this node should hold.
     pub node: Option<Node>,
+    /// The value of the key [`ROUND`](crate::keys::ROUND), if the node can have no key.
+    pub round: Option<u64>,
 }
 
 /// Decides for one node.
@@ -52,6 +57,8 @@ pub struct Decider {
     /// Likewise for a swap of an earlier agent of the store.
     first_revision: Option<i64>,
     stage: Stage,
+    /// Another node was running under this name, so this one is probably there by mistake.
+    is_refused: bool,
 }
 
 /// How a node appears to others.
@@ -85,6 +92,8 @@ struct Leadership {
     /// The followers in all states since the last one that enough members remember.
     recent: BTreeSet<u64>,
     paces: Paces,
+    /// The version of the state, and since when it is known.
+    version: (u64, u64),
 }
 
 /// The input of a decision.
@@ -106,6 +115,7 @@ impl Decider {
             swap_revision: None,
             first_revision: None,
             stage: Stage::Running,
+            is_refused: false,
         }
     }
 
@@ -122,7 +132,12 @@ impl Decider {
     pub fn decide(&mut self, view: Option<&View>, report: &Replication, now_ms: u64) -> Decision {
         self.leadership
             .take_if(|leadership| leadership.assignment.incarnation != report.incarnation);
+        // The store has stayed open since an earlier agent, and may take a role again.
+        self.memory.stopped.take_if(|(stopped, _)| *stopped == report.incarnation);
         let Some(view) = view else {
+            if self.stage >= Stage::Stopping {
+                return self.stop(report, None);
+            }
             // This ends a switchover that etcd could not complete.
             let stopped = self.leadership.as_ref().filter(|_| report.state != Leading);
             return Decision { assignment: stopped.map(Leadership::assign), ..Decision::default() };
@@ -133,8 +148,7 @@ impl Decider {
         let lost = self.remember(view, report);
         let round = self.doubt.next_round(view, lost.is_some());
         if self.is_copy(view, round) {
-            // The incarnation alone may be what the first identity was taken from.
-            self.memory.store = self.memory.store.wrapping_add(report.incarnation);
+            self.change_identity(report);
         }
         let node = self.describe(view, report, round);
         let name = &self.identity.name;
@@ -143,16 +157,21 @@ impl Decider {
             Some(holder) if holder.incarnation == node.incarnation => {
                 view.nodes.insert(name.clone(), node.clone());
             }
-            Some(holder) if !may_replace(&view, name, &node, holder) => {
-                self.leadership = None;
-                return wait(report, format!("another node has the address {name}"));
+            Some(holder) if self.is_refused || !may_replace(&view, name, &node, holder) => {
+                return self.yield_name(&view, holder, report, round);
+            }
+            None if self.is_refused => {
+                let reason = format!("another node had the address {name}: restart to replace it");
+                return wait(report, reason);
             }
             _ => {}
         }
         let facts = Facts { view: &view, report, now_ms };
         let mut decision = match lost {
             // The store keeps its role meanwhile, as it does without etcd.
-            Some(group) => Decision { swap: Some(group), ..Decision::default() },
+            Some(group) => {
+                Decision { swap: Some(Group { is_restored: true, ..group }), ..Decision::default() }
+            }
             None => self.decide_with_state(facts),
         };
         // If each node lacks a part of the log, they have to heal before one of them can lead.
@@ -185,7 +204,12 @@ impl Decider {
         }
         if [0, group.group_id].contains(&report.group_id) && known != Some(group) {
             self.memory.group = Some(group.clone());
+            self.memory.is_clone &= !group.has(&self.identity.name, report.incarnation);
         }
+        self.memory.stopped.take_if(|(stopped, _)| {
+            let is_member = group.in_sync.values().any(|member| member == stopped);
+            !is_member || group.stopped.contains_key(stopped)
+        });
         None
     }
 
@@ -202,10 +226,63 @@ impl Decider {
         })
     }
 
+    fn change_identity(&mut self, report: &Replication) {
+        // The incarnation alone may be what the first identity was taken from.
+        self.memory.store = self.memory.store.wrapping_add(report.incarnation);
+    }
+
+    /// Waits for the name of this node, and asks whether its `holder` is running. If so, this node
+    /// must not take its place when that restarts, unless it has a log of its own of this group.
+    fn yield_name(
+        &mut self,
+        view: &View,
+        holder: &Node,
+        report: &Replication,
+        round: u64,
+    ) -> Decision {
+        self.leadership = None;
+        let has_answered = holder.round >= round;
+        if has_answered && holder.store == self.memory.store {
+            self.change_identity(report);
+            self.memory.is_clone = true;
+        }
+        let has_log = view.group.as_ref().is_some_and(|group| group.group_id == report.group_id);
+        self.is_refused |= has_answered && (self.memory.is_clone || !has_log);
+        let reason = format!("another node has the address {}", self.identity.name);
+        Decision {
+            round: (view.round < round && !has_answered).then_some(round),
+            ..wait(report, reason)
+        }
+    }
+
+    /// Ends the role of the node. A member then tells its `group` where its log ends, or keeps that
+    /// for its next start. The leader waits for it, so no later record is acknowledged while it is
+    /// a member.
+    fn stop(&mut self, report: &Replication, group: Option<&Group>) -> Decision {
+        self.stage = Stage::Stopped;
+        self.leadership = None;
+        let mut decision = wait(report, "the node is stopping");
+        let is_known = group.is_some_and(|group| group.stopped.contains_key(&report.incarnation));
+        let known = self.memory.group.as_ref();
+        let is_member =
+            known.is_some_and(|known| known.has(&self.identity.name, report.incarnation));
+        if !is_member || is_known || !is_idle(report) || !report.can_lead {
+            return decision;
+        }
+        self.memory.stopped = Some((report.incarnation, progress(report)));
+        decision.swap = group.cloned().map(|mut next| {
+            next.stopped.extend(self.memory.stopped);
+            next
+        });
+        decision
+    }
+
     fn describe(&self, view: &View, report: &Replication, round: u64) -> Node {
         let is_electing = view.group.as_ref().is_none_or(|group| needs_election(view, group));
         // A leader that is leaving stays until it has chosen its successor.
         let is_staying = self.stage == Stage::Running || self.leadership.is_some();
+        // The original may have acknowledged more, so the log of a clone proves nothing.
+        let vote = if self.memory.is_clone { Progress::default() } else { progress(report) };
         Node {
             incarnation: report.incarnation,
             store: self.memory.store,
@@ -215,10 +292,12 @@ impl Decider {
             epoch: report.epoch,
             version: self.memory.group.as_ref().map_or(0, |group| group.version),
             round,
-            can_lead: report.can_lead && is_staying,
+            can_lead: report.can_lead && is_staying && !self.memory.is_clone,
             is_full: report.is_full,
+            is_receiving: report.is_receiving,
+            stopped: self.memory.stopped.filter(|(stopped, _)| *stopped != report.incarnation),
             wants_to_lead: report.promotion == Promotion::Planned,
-            progress: is_electing.then(|| progress(report)),
+            progress: is_electing.then_some(vote),
             lease: 0,
         }
     }
@@ -232,8 +311,7 @@ impl Decider {
         let Some(next) = decision.swap.as_mut().filter(|next| *next != group) else {
             return decision;
         };
-        next.version = next.version.max(group.version).saturating_add(1);
-        next.forget_former();
+        next.follow_on(group);
         if is_latest || next.forced_epoch > group.forced_epoch {
             return decision;
         }
@@ -261,8 +339,7 @@ impl Decider {
             self.stage = Stage::Stopped;
         }
         if self.stage == Stage::Stopped {
-            self.leadership = None;
-            return stop(report, joined);
+            return self.stop(report, joined);
         }
         if let Some(next) = joined.and_then(|group| self.revoke_stop(facts, group)) {
             return Decision { swap: Some(next), ..Decision::default() };
@@ -274,7 +351,7 @@ impl Decider {
         let is_registered = view.has(&self.identity.name, report.incarnation);
         let may_lead = report.can_lead && self.stage == Stage::Running && is_registered;
         if view.group.as_ref().is_some_and(|group| !is_mine(group)) {
-            return wait(report, "the store belongs to another group");
+            return wait(report, "the store belongs to another group than etcd's key state");
         }
         // Force must not take acknowledged messages from a group that needs no help.
         let is_needless = view.group.as_ref().is_some_and(|group| {
@@ -340,6 +417,7 @@ impl Decider {
             in_sync: BTreeMap::from([(self.identity.name.clone(), report.incarnation)]),
             stores: BTreeMap::from([(self.identity.name.clone(), self.memory.store)]),
             stopped: BTreeMap::new(),
+            is_restored: false,
             known: view.group.as_ref().map(|group| group.known.clone()).unwrap_or_default(),
             min_followers: report.min_followers,
             floor: progress(report),
@@ -372,7 +450,7 @@ impl Decider {
         let role = NodeRole::Follower { address: group.leader.clone(), name };
         let peers = self.peers(view, group);
         let assignment = Some(Assignment { role, peers, ..assignment(group, report) });
-        Decision { assignment, swap: is_next.then(takeover), node: None }
+        Decision { assignment, swap: is_next.then(takeover), ..Decision::default() }
     }
 
     fn peers(&self, view: &View, group: &Group) -> Vec<String> {
@@ -444,7 +522,11 @@ impl Decider {
         leadership: &Leadership,
     ) -> Group {
         let Facts { view, report, now_ms } = facts;
-        let mut next = Group { min_followers: report.min_followers, ..group.clone() };
+        let min_followers = report.min_followers;
+        let mut next = Group { min_followers, is_restored: false, ..group.clone() };
+        if now_ms - leadership.version.1 > REMOVAL_MS {
+            next.forget_former();
+        }
         next.stores.insert(self.identity.name.clone(), self.memory.store);
         let too_slow = leadership.too_slow(report, group);
         for (name, node) in &view.nodes {
@@ -507,7 +589,11 @@ impl Decider {
         leadership: &Leadership,
     ) -> Option<&'a String> {
         let Facts { view, report, now_ms } = facts;
+        let is_receiving = |member| {
+            view.nodes.values().any(|node| node.incarnation == member && node.is_receiving)
+        };
         let delay_ms = |&incarnation: &u64| match connected(report, incarnation) {
+            _ if is_receiving(incarnation) => 0,
             Some(follower) => leadership.paces.stalled_ms(follower),
             None => leadership.absence_ms(incarnation, now_ms),
         };
@@ -535,11 +621,15 @@ impl Leadership {
             awaited: awaited.collect(),
             recent: BTreeSet::new(),
             paces: Paces::new(patience_ms, now_ms),
+            version: (group.version, now_ms),
         }
     }
 
     fn observe(&mut self, facts: Facts<'_>, group: &Group) {
         let Facts { view, report, now_ms } = facts;
+        if self.version.0 != group.version {
+            self.version = (group.version, now_ms);
+        }
         let members = followers(group);
         let remembers =
             |node: &&Node| members.contains(&node.incarnation) && node.version == group.version;
@@ -576,22 +666,6 @@ fn may_replace(view: &View, name: &str, node: &Node, holder: &Node) -> bool {
         None => (false, node.group_id != 0),
     };
     node.site == holder.site || rank(node) > rank(holder)
-}
-
-/// Ends the role of a node. A member then tells its `group` where its log ends. The leader waits
-/// for it, so no record after that is acknowledged while it is a member.
-fn stop(report: &Replication, group: Option<&Group>) -> Decision {
-    let mut decision = wait(report, "the node is stopping");
-    if let Some(group) = group
-        && is_idle(report)
-        && report.can_lead
-        && !group.stopped.contains_key(&report.incarnation)
-    {
-        let mut next = group.clone();
-        next.stopped.insert(report.incarnation, progress(report));
-        decision.swap = Some(next);
-    }
-    decision
 }
 
 /// Returns true if the store neither leads nor follows, and does not try to.

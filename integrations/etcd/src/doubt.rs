@@ -18,7 +18,7 @@ pub const OUTDATED: &str = "etcd lacks the state that this node knows: check --e
 /// Whether a node knows that etcd has the latest state.
 #[derive(Clone, Debug, Default)]
 pub struct Doubt {
-    /// That of the last view.
+    /// The [`View::connection`] of the last view.
     connection: Option<u64>,
     /// The last round that any node has begun.
     round: u64,
@@ -31,7 +31,7 @@ impl Doubt {
     /// if the view `is_behind` the memory of the node.
     pub fn next_round(&mut self, view: &View, is_behind: bool) -> u64 {
         let rounds = view.nodes.values().map(|node| node.round);
-        self.round = rounds.fold(self.round, u64::max);
+        self.round = rounds.fold(self.round.max(view.round), u64::max);
         let is_new = self.connection.replace(view.connection) != Some(view.connection);
         if is_new || is_behind && self.question.is_none() {
             self.round = self.round.saturating_add(1);
@@ -69,7 +69,10 @@ fn is_confirmed(view: &View, group: &Group, report: &Replication, round: u64) ->
         witnesses += usize::from(follows || answer.is_some_and(|node| node.store == store));
     }
     let others = group.stores.len() - witnesses;
-    let has_witnesses = witnesses > others || witnesses > 0 && !group.is_quorum(others);
+    // With many more nodes than `min_followers` needs, a minority may have continued alone. That is
+    // only assumed if etcd is known to have lost data.
+    let has_majority = witnesses > others && !group.is_restored;
+    let has_witnesses = has_majority || witnesses > 0 && !group.is_quorum(others);
     // A store that was replaced has forgotten everything, and waiting for it is useless.
     (has_witnesses || answers == group.stores.len()) && !is_outdated(view, group)
 }

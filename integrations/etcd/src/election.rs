@@ -37,8 +37,11 @@ pub fn elect<'a>(view: &'a View, group: &Group) -> Result<&'a String, String> {
     };
     let winner = best(view, is_valid);
     let longest = winner.and_then(|winner| view.nodes[winner].progress);
+    let saved = view.nodes.values().filter_map(|node| node.stopped);
+    let saved = saved.filter(|(stopped, _)| group.in_sync.values().any(|member| member == stopped));
+    let mut ends = group.stopped.values().copied().chain(saved.map(|(_, end)| end));
     if let Some(winner) = winner
-        && group.stopped.values().any(|&end| Some(end) <= longest)
+        && ends.any(|end| Some(end) <= longest)
     {
         return Ok(winner);
     }

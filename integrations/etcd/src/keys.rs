@@ -14,6 +14,9 @@ pub const NODES: &str = "nodes/";
 /// The key of the length that the segments of all nodes must have.
 pub const SEGMENT_SIZE: &str = "segment_size";
 
+/// The key of the last round that a node without a key of its own has begun (`doubt.rs`).
+pub const ROUND: &str = "round";
+
 /// The key with which an operator has routes lead no producer to the group.
 pub const DRAINING: &str = "draining";
 
@@ -33,7 +36,7 @@ pub struct Queues {
 }
 
 /// The end of a log. Of two logs of a group, the greater has all acknowledged records of the other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Progress {
     pub log_epoch: u64,
     pub position: u64,
@@ -47,6 +50,9 @@ pub struct Group {
     /// Counts the changes of this state. Unlike etcd's revision, it survives the loss of etcd.
     #[serde(default)]
     pub version: u64,
+    /// True if a node has written this state from its memory, until the others have confirmed it.
+    #[serde(default)]
+    pub is_restored: bool,
     /// The last epoch that began by force, or 0. Earlier logs may have records that the group
     /// lacks.
     pub forced_epoch: u64,
@@ -56,7 +62,7 @@ pub struct Group {
     /// The names and incarnations of the members, including the leader. Each of these incarnations
     /// has flushed all acknowledged records.
     pub in_sync: BTreeMap<String, u64>,
-    /// The stores of the members by name, and of as many former ones as make a whole group.
+    /// The stores of the members by name, and of recent ones.
     #[serde(default)]
     pub stores: BTreeMap<String, u64>,
     /// The incarnations among the members that have stopped, and the ends of their logs. A log that
@@ -91,6 +97,11 @@ pub struct Node {
     pub round: u64,
     pub can_lead: bool,
     pub is_full: bool,
+    /// True while a slow network delays a response of its leader.
+    #[serde(default)]
+    pub is_receiving: bool,
+    /// See [`Memory::stopped`].
+    pub stopped: Option<(u64, Progress)>,
     /// True while a planned promotion waits.
     pub wants_to_lead: bool,
     /// Set only during an election, so that appends cause no writes to etcd.
@@ -107,6 +118,10 @@ pub struct Memory {
     pub store: u64,
     /// The latest state of its group that the node has seen.
     pub group: Option<Group>,
+    /// An entry for [`Group::stopped`] that etcd has not got.
+    pub stopped: Option<(u64, Progress)>,
+    /// True if the store was seen to be a copy of a running one, until it has become a member.
+    pub is_clone: bool,
 }
 
 /// The keys of a group at one revision of etcd.
@@ -118,6 +133,8 @@ pub struct View {
     pub connection: u64,
     pub group: Option<Group>,
     pub nodes: BTreeMap<String, Node>,
+    /// The value of the key [`ROUND`].
+    pub round: u64,
     /// It is 0 while a new store selects it.
     pub segment_size: Option<u64>,
     /// Whether the last leader was seen to be running when the present epoch began.
@@ -137,6 +154,8 @@ impl View {
             }
         } else if key == SEGMENT_SIZE {
             self.segment_size = serde_json::from_slice(value).ok();
+        } else if key == ROUND {
+            self.round = serde_json::from_slice(value).unwrap_or(0);
         } else if key == DRAINING {
             self.is_draining = revision != 0;
         } else if let Some(name) = key.strip_prefix(TOPICS) {
@@ -226,16 +245,23 @@ impl Group {
         self.stores.insert(name.to_owned(), node.store);
     }
 
-    /// Removes what is no longer needed of former members.
+    /// Forgets former members, except for as many as make a group of the usual size.
     pub fn forget_former(&mut self) {
-        let Self { in_sync, stores, stopped, .. } = self;
-        stopped.retain(|incarnation, _| in_sync.values().any(|member| member == incarnation));
-        let mut former: Vec<_> =
-            stores.extract_if(.., |name, _| !in_sync.contains_key(name)).collect();
-        former.retain(|(_, store)| !stores.values().any(|member| member == store));
-        let group_size = 2 * self.min_followers as usize + 1;
-        former.truncate(group_size.saturating_sub(stores.len()));
-        stores.extend(former);
+        let usual_size = 2 * self.min_followers as usize + 1;
+        let mut room = usual_size.saturating_sub(self.in_sync.len());
+        self.stores.retain(|name, _| {
+            let is_member = self.in_sync.contains_key(name);
+            let is_kept = is_member || room > 0;
+            room = room.saturating_sub(usize::from(!is_member));
+            is_kept
+        });
+    }
+
+    /// Makes this the state after `previous`.
+    pub fn follow_on(&mut self, previous: &Self) {
+        self.version = self.version.max(previous.version).saturating_add(1);
+        self.is_restored = false;
+        self.stopped.retain(|stopped, _| self.in_sync.values().any(|member| member == stopped));
     }
 
     /// Returns true if this incarnation of the node is in sync.

@@ -26,7 +26,7 @@ struct Pace {
     is_slow: bool,
     /// The end of its log.
     position: Option<Position>,
-    /// When that has last grown.
+    /// When its log has last grown.
     advanced_ms: Option<u64>,
 }
 

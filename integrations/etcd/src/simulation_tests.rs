@@ -219,7 +219,7 @@ impl World {
         let machine = &mut self.machines[at];
         let identity =
             Identity { name: machine.name.clone(), site: at.to_string(), client_address: None };
-        let new = Memory { store: machine.incarnation, group: None };
+        let new = Memory { store: machine.incarnation, ..Memory::default() };
         let memory = machine.disk.memory.clone().unwrap_or(new);
         machine.decider = Some(Decider::new(identity, memory, LEASE_MS));
         machine.view = self.etcd.clone();
@@ -330,6 +330,7 @@ impl World {
                 self.swap(revision, group);
             }
         }
+        self.etcd.round = decision.round.unwrap_or(self.etcd.round);
         if let Some(node) = decision.node
             && !(is_new && self.etcd.nodes.contains_key(&name))
         {
@@ -693,6 +694,13 @@ fn a_second_deployment_does_not_take_the_names_of_the_first() {
         world.run(3 * LEASE_MS);
         assert!(world.acknowledges_within(500));
         assert_eq!(*world.group(), before);
+
+        // Nor once those are free, and a clone not even after its own restart.
+        (0..3).for_each(|at| world.kill(at));
+        (3..6).filter(|_| is_clone).for_each(|at| world.start(at));
+        world.run(3 * LEASE_MS);
+        assert_eq!(world.etcd.nodes.len(), if is_clone { 3 } else { 0 });
+        assert_eq!(*world.group(), before);
     }
 }
 
@@ -752,4 +760,44 @@ fn a_restored_etcd_does_not_let_a_stale_member_lead() {
         world.start(other);
         assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
     }
+}
+
+#[test]
+fn a_stale_majority_waits_after_etcd_has_lost_its_data() {
+    let mut world = World::new(0, 5, 1);
+    let stale = world.followers()[1..].to_vec();
+    stale.iter().for_each(|&at| world.kill(at));
+    assert!(world.acknowledges_within(2 * LEASE_MS));
+    (0..5).for_each(|at| world.kill(at));
+    world.restore_etcd(View::default());
+    stale.iter().for_each(|&at| world.start(at));
+    assert!(!world.acknowledges_within(3 * LEASE_MS) && !world.has_lost);
+    world.start(world.followers()[0]);
+    world.start(world.leader());
+    assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
+}
+
+#[test]
+fn one_machine_may_be_missing_if_etcd_was_shut_down_before_the_last_nodes() {
+    let mut world = World::new(0, 3, 1);
+    let leader = world.leader();
+    let [first, lost] = world.followers()[..] else { panic!() };
+    world.stop(&[first]);
+    world.run(1000);
+    world.machines.iter_mut().for_each(|machine| machine.without_etcd_ms = u64::MAX);
+    world.stop(&[lost, leader]);
+    world.start(leader);
+    world.start(first);
+    assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
+}
+
+#[test]
+fn nodes_that_were_removed_long_ago_need_not_confirm_anything() {
+    let mut world = World::new(0, 5, 1);
+    let removed = world.followers()[2..].to_vec();
+    world.stop(&removed);
+    world.run(LEASE_MS);
+    assert_eq!(world.group().stores.len(), 5);
+    world.run(600_000);
+    assert_eq!(world.group().stores.len(), 3);
 }

@@ -45,7 +45,7 @@ pub use os::{
 pub use pool::{Call, Job, Pool, sleep, start_thread};
 pub use read_only::ReadOnlyDisk;
 pub use throttle::{Pace, Throttle};
-pub use unwritten::first_unwritten;
+pub use unwritten::first_lost_byte;
 
 pub(crate) use access::{check_access, is_inaccessible, is_not_found, list_if_exists};
 pub(crate) use map::{Hint, prefetch};

@@ -1,7 +1,7 @@
 //! Finds what a failed flush has lost.
 //!
-//! The system reports that failure once, and then shows the lost pages as written. So whoever has
-//! not written a file, and cannot write it again, has to compare the device with the cache.
+//! The system reports that failure once, and then shows the lost pages as written. So a process that
+//! cannot write the file again has to compare the device with the cache.
 
 use std::ops::Range;
 
@@ -13,11 +13,11 @@ const CHUNK_BYTES: u64 = 256 << 10;
 
 /// Returns the first offset in `range` whose cached byte the device lacks. Requires: `file` was
 /// flushed, and no other thread uses this handle.
-pub fn first_unwritten(file: &dyn File, range: Range<u64>) -> Result<Option<u64>> {
+pub fn first_lost_byte(file: &dyn File, range: Range<u64>) -> Result<Option<u64>> {
     first_difference(file, range, CHUNK_BYTES)
 }
 
-/// Like [`first_unwritten`], but reads `step` bytes at a time.
+/// Like [`first_lost_byte`], but reads `step` bytes at a time.
 fn first_difference(file: &dyn File, range: Range<u64>, step: u64) -> Result<Option<u64>> {
     let mut at = range.start;
     while at < range.end {

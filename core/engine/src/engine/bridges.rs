@@ -140,8 +140,10 @@ fn seal_file(
         let parent = sealed.path().parent().expect("a segment file is in a directory");
         let is_writable = sealed.is_writable() && !disk.is_read_only(parent);
         let outcome = seal(&sealed, is_writable, durable, &conflicts, (root.as_ref(), &dir))?;
-        if is_writable {
-            disk.sync_dir(parent)?;
+        let synced = disk.sync_dir(parent);
+        // A file system that is read-only has nothing to write.
+        if is_writable || !disk.is_read_only(parent) {
+            synced?;
         }
         Ok(outcome)
     })

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::{Directories, Limit};
-use crate::disk::{Disk, first_unwritten};
+use crate::disk::{Disk, first_lost_byte};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::log::failed_files::{self, ClearError};
@@ -37,13 +37,15 @@ pub(crate) fn seal(
     conflicts: &dyn Fn(&MessageView<'_>) -> bool,
     (root, dir): (&dyn Disk, &Path),
 ) -> Result<Sealed> {
+    // First, because a failed flush may take records out of the cache.
+    let is_durable = !is_writable && is_made_durable(segment, durable.end)?;
     let mut list = SegmentList::new(vec![Arc::clone(segment)]);
     let end = end_of_records(&list, durable.clone(), conflicts)?.min(segment.end());
     let mut rest = Scan::new(list.clone(), end);
     rest.run(&mut |_| Ok(()))?;
     let has_padding = rest.position() == segment.end() && rest.last().is_none();
     if !is_writable {
-        if has_padding && is_made_durable(segment, durable.end..end + PADDING_BYTES)? {
+        if has_padding && is_durable {
             return Ok(Sealed::InPlace);
         }
         return Ok(Sealed::NeedsCopy(end));
@@ -63,9 +65,9 @@ pub(crate) fn seal(
     Ok(Sealed::InPlace)
 }
 
-/// Flushes a read-only file, and returns true if its device then has the `doubtful` bytes.
-fn is_made_durable(segment: &Segment, doubtful: Range<Position>) -> Result<bool> {
-    if segment.end() <= doubtful.start {
+/// Flushes a read-only file, and returns true if its device then has all bytes `from` there on.
+fn is_made_durable(segment: &Segment, from: Position) -> Result<bool> {
+    if segment.end() <= from {
         return Ok(true);
     }
     let file = segment.file_to_read()?;
@@ -73,9 +75,7 @@ fn is_made_durable(segment: &Segment, doubtful: Range<Position>) -> Result<bool>
         log::warn!("cannot flush a read-only segment, so it is copied: {error}");
         return Ok(false);
     }
-    let start = doubtful.start - segment.base();
-    let end = doubtful.end.min(segment.end()) - segment.base();
-    Ok(first_unwritten(file.as_ref(), start..end)?.is_none())
+    Ok(first_lost_byte(file.as_ref(), from - segment.base()..segment.len_bytes())?.is_none())
 }
 
 /// Gives another directory a durable copy of `old` that has a padding at `end`. It replaces the old

@@ -59,16 +59,23 @@ pub fn renew(survey: &Survey, segment: &Arc<Segment>, from: Position) -> Result<
 
 /// Returns true if a repair may [`finish_move`], so that it can renew the segment.
 #[must_use]
-pub fn can_finish_move(survey: &Survey, segment: &Segment) -> bool {
+pub fn can_finish_move(survey: &Survey, segment: &Arc<Segment>) -> bool {
     let directories = survey.directories.registry().directories;
     let is_writable = directories.iter().all(|one| one.role != Role::ReadOnly);
-    is_moving(segment.path()) && is_writable && survey.is_complete()
+    let can_move = is_moving(segment.path()) && is_writable && survey.is_complete();
+    can_move && !Sectors::new(&survey.directories, segment).is_dead()
 }
 
 /// Gives a damaged segment that was moved its final name. Returns the paths at which it has set the
-/// old files aside. Requires: the store is locked.
+/// old files aside. Requires: the store and all its directories are locked.
+///
+/// The directories of a survey are read-only, so they cannot do this as they do for an open store.
 pub fn finish_move(survey: &Survey, segment: &Segment) -> Result<Vec<PathBuf>> {
     let disk = survey.disk.as_ref();
+    // A killed process may have linked the new file, or removed an old one, without a flush.
+    for directory in survey.directories.registry().directories {
+        disk.sync_dir(&directory.path)?;
+    }
     let mut old_files = Vec::new();
     for old in survey.directories.drives().files_of(segment.base())? {
         if old.path != segment.path() {

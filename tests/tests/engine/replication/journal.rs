@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
+use spanlog::embedding::{Assignment, NodeRole};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::jobs::Seek;
@@ -13,8 +14,8 @@ use spanlog_tests::small_store::{ROOT, TOPIC, append};
 use super::healing::move_on;
 use super::link::Link;
 use super::{
-    Machine, elect, elect_linked, follow, follow_at, group, lead, pair, report, start_write,
-    suspend, trio, wait_for, wait_for_copy,
+    Machine, assignment, elect, elect_linked, follow, follow_at, group, lead, pair, report,
+    start_write, suspend, trio, wait_for, wait_for_copy,
 };
 use crate::moments::{History, Moment};
 
@@ -120,6 +121,31 @@ fn a_follower_that_lacks_the_state_gets_it_outside_the_log() {
     wait_for(&late, |_| Moment::of(&late) == Moment::of(&leader));
     assert_eq!(late.state("ballast/00").unwrap().unwrap(), [0; 100_000]);
     assert!(end_of_log(&leader) - end < 10_000);
+}
+
+/// One node has the only whole log, and the other one the only whole map.
+#[test]
+fn a_node_without_a_leader_gets_the_state_from_a_peer() {
+    let machines = group::<3>();
+    let [leader, behind, member] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&behind, &member]);
+    move_on(&leader);
+    wait_for_copy(&behind, &leader);
+    suspend(&behind);
+    lead(&leader, 1, &[&member]);
+    leader.set_state("2", Some(b"later")).unwrap();
+    wait_for_copy(&member, &leader);
+    let expected = Moment::of(&leader);
+    drop((leader, member));
+
+    machines[2].disk.lose(format!("{ROOT}/.spanlog/journal").as_ref());
+    let member = machines[2].open();
+    assert!(!report(&member).can_lead);
+    let role = NodeRole::Waiting { reason: "no node leads".into() };
+    let peers = vec![report(&behind).address.unwrap()];
+    member.assign(&Assignment { peers, ..assignment(&member, 1, role) }).unwrap();
+    wait_for(&member, |report| report.can_lead);
+    assert_eq!(Moment::of(&member), expected);
 }
 
 #[test]

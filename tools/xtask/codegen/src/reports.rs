@@ -127,8 +127,9 @@ fn items_of_core() -> Result<Vec<Item>> {
     for path in glob::glob(&format!("{folder}/**/src/**/*.rs"))? {
         let path = path?;
         // Their structures are only exchanged between nodes.
-        if path.ends_with("replication/protocol.rs") || path.ends_with("replication/membership.rs")
-        {
+        let private =
+            ["replication/protocol.rs", "replication/membership.rs", "journal/transfer.rs"];
+        if private.iter().any(|file| path.ends_with(file)) {
             continue;
         }
         let file = syn::parse_file(&fs::read_to_string(&path)?);

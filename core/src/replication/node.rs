@@ -503,8 +503,9 @@ impl Node {
         // Perhaps no other node ever had it. A log that counted beyond it would stop an election.
         let unmatched = state.unmatched.filter(|at| is_missing(at) && log.visible().end() <= *at);
         let flushed = unmatched.unwrap_or_else(|| self.flushed());
-        // The next queue offsets are only known once the whole log is indexed.
+        // The next queue offsets are only known once a writer has indexed the whole log.
         let can_index = matches!(state.role, CurrentRole::Leader { .. })
+            || engine.options().read_only
             || missing.last().is_none_or(|last| last.end <= engine.indexed());
         let has_tail = !is_short && state.corrupt_tail.is_none_or(|at| at < log.visible().end());
         let is_whole = has_tail && !member.lacks_end && !self.journal.is_incomplete();

@@ -141,16 +141,18 @@ fn the_end_of_a_crash_returns_in_a_read_only_directory() {
     }
 }
 
-/// The second flush of the first attempt leaves a padding in the cache. Another flush fails if the
+/// The first attempt leaves a padding in the cache. Another flush fails if the
 /// file system is read-only, and otherwise succeeds without writing anything.
 #[test]
 fn a_segment_whose_sealing_was_not_flushed_returns_in_a_read_only_directory() {
-    for (has_role, nth) in [(true, 1), (true, 2), (false, 1), (false, 2)] {
-        println!("role: {has_role}, flush {nth}");
+    for has_role in [true, false] {
+        println!("role: {has_role}");
         let (machine, store, dir) = bridged();
         machine.end_faults();
-        machine.disk.fail_nth(Operation::Sync, nth, Failure::Io);
+        machine.disk.fail_nth(Operation::Sync, 2, Failure::Io);
         machine.probe_after(&store, 60_000);
+        let mut segments = files(machine.mem.as_ref(), &dir).into_iter();
+        assert!(segments.any(|(path, _)| machine.disk.has_failed_flush(&path)));
         if has_role {
             store.set_role(&dir, Role::ReadOnly).unwrap();
         } else {

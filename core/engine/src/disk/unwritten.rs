@@ -1,7 +1,7 @@
 //! Finds what a failed flush has lost.
 //!
-//! The system reports that failure once, and then shows the lost pages as written. So a process that
-//! cannot write the file again has to compare the device with the cache.
+//! The system reports that failure once, and then shows the lost pages as written. So a process
+//! that cannot write the file again has to compare the device with the cache.
 
 use std::ops::Range;
 

@@ -81,10 +81,13 @@ pub fn offer(node: &Node) -> Result<(Sender, MapOffer)> {
     Ok((sender, MapOffer { version, epoch: epoch_before(node, version.end()) }))
 }
 
-/// Returns true if the node lacks a part of the map, and has no leader to get it from.
+/// Returns true if the node lacks a part of the map, and reaches no leader to get it from.
 pub fn needs_peer(node: &Node) -> bool {
-    let is_waiting = matches!(node.state.lock().role, CurrentRole::Waiting);
-    is_waiting && node.journal.is_incomplete() && node.journal.is_usable()
+    let state = node.state.lock();
+    let is_leader = matches!(state.role, CurrentRole::Leader { .. });
+    let has_leader = is_leader || state.report.leader_end.is_some();
+    drop(state);
+    !has_leader && node.journal.is_incomplete() && node.journal.is_usable()
 }
 
 /// Takes the map of the node at `address`, if this log has all that it reflects.

@@ -141,7 +141,8 @@ fn a_node_without_a_leader_gets_the_state_from_a_peer() {
     machines[2].disk.lose(format!("{ROOT}/.spanlog/journal").as_ref());
     let member = machines[2].open();
     assert!(!report(&member).can_lead);
-    let role = NodeRole::Waiting { reason: "no node leads".into() };
+    let address = machines[0].options.get("peer_listen").unwrap();
+    let role = NodeRole::Follower { address, name: "the lost leader".into() };
     let peers = vec![report(&behind).address.unwrap()];
     member.assign(&Assignment { peers, ..assignment(&member, 1, role) }).unwrap();
     wait_for(&member, |report| report.can_lead);

@@ -40,6 +40,8 @@ impl RecordQueue {
                 if !was_given_up {
                     break;
                 }
+                // The copy may already replace the old file, so nothing more may go there.
+                self.status.check_not(LogState::Poisoned)?;
                 // The call may still succeed, so a push must not report that it has failed.
                 self.ring.calls.wait_for_disk(directory.id);
                 directories.push(directory);

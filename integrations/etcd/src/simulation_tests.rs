@@ -86,7 +86,8 @@ struct World {
     swap_delay_ms: u64,
     /// The time that a follower needs to connect to a new leader.
     connect_ms: u64,
-    /// The records that a follower copies in a tick, if that is not random.
+    /// The records that a follower copies in a tick, if that is not random. With 0, one record is
+    /// arriving slowly.
     bandwidth: Option<usize>,
     /// The planted fault: followers believe that one node is a quorum.
     is_careless: bool,
@@ -308,7 +309,8 @@ impl World {
             group.min_followers *= u32::from(machine.term.is_some());
         }
         machine.is_wrong &= !machine.view.group.iter().any(|it| it.has(&name, machine.incarnation));
-        let report = machine.report(now_ms, self.min_followers);
+        let mut report = machine.report(now_ms, self.min_followers);
+        report.is_receiving = report.leader.is_some() && self.bandwidth == Some(0);
         let view = is_online.then_some(&machine.view);
         let decider = machine.decider.as_mut().unwrap();
         let decision = decider.decide(view, &report, now_ms);
@@ -627,6 +629,8 @@ fn a_leader_remains_while_its_followers_make_progress() {
     let epoch = world.group().epoch;
     world.machines[leader].disk.log.extend((0..1000).map(|number| (epoch, 1 << 40 | number)));
     assert!(world.throughput(1100 * TICK_MS) > 1000);
+    world.bandwidth = Some(0);
+    world.run(10 * LEASE_MS);
     assert_eq!(world.group().epoch, epoch);
 }
 

@@ -32,6 +32,12 @@ fn random_operations_match_the_model() {
     panic!("{first}\nOther failures:\n{}", others.collect::<Vec<_>>().join("\n"));
 }
 
+/// The copy on another disk fails just after it got its name, and the frozen disk then recovers.
+#[test]
+fn no_push_goes_to_a_file_that_a_failed_move_has_replaced() {
+    simulate_queue(1_007_160_957_005, None).unwrap();
+}
+
 /// Checks that the simulation detects a silent fault of the disk.
 fn check_detection(fault: SilentFault) {
     let detected = (0..MAX_SEEDS).find(|&seed| simulate_queue(seed, Some(fault)).is_err());

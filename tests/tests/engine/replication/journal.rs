@@ -123,6 +123,19 @@ fn a_follower_that_lacks_the_state_gets_it_outside_the_log() {
     assert!(end_of_log(&leader) - end < 10_000);
 }
 
+/// Its leader only sees that it acknowledges nothing, and would hand over.
+#[test]
+fn a_follower_reports_that_a_long_record_is_arriving_slowly() {
+    let [leader, follower, _] = large_group().map(|machine| machine.open());
+    let link = elect_linked(&leader, &follower);
+    link.set_delay(Duration::from_millis(100));
+    let append = start_write(&leader, |store| store.append(&Message::new(TOPIC, 0, &[1; 900_000])));
+    wait_for(&follower, |report| report.is_receiving);
+    link.set_delay(Duration::ZERO);
+    append.join().unwrap().unwrap();
+    wait_for(&follower, |report| !report.is_receiving);
+}
+
 /// One node has the only whole log, and the other one the only whole map.
 #[test]
 fn a_node_without_a_leader_gets_the_state_from_a_peer() {

@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
+use std::time::Duration;
 
 /// Forwards the connections to its address until it is dropped.
 pub struct Link {
@@ -15,6 +16,8 @@ pub struct Link {
 struct Traffic {
     is_stalled: bool,
     is_cut: bool,
+    /// The time that each 8 KiB take.
+    delay: Duration,
     sockets: Vec<Arc<TcpStream>>,
     requests: Vec<u8>,
 }
@@ -51,6 +54,11 @@ impl Link {
         self.shared.1.notify_all();
     }
 
+    /// Limits the bandwidth to 8 KiB within this time.
+    pub fn set_delay(&self, delay: Duration) {
+        self.shared.0.lock().unwrap().delay = delay;
+    }
+
     /// Returns all bytes that were sent to the target.
     pub fn requests(&self) -> Vec<u8> {
         self.shared.0.lock().unwrap().requests.clone()
@@ -78,7 +86,9 @@ fn forward(shared: &(Mutex<Traffic>, Condvar), [from, to]: &[Arc<TcpStream>; 2],
         if is_request {
             traffic.requests.extend(&bytes[..len]);
         }
+        let delay = traffic.delay;
         drop(traffic);
+        thread::sleep(delay);
         if to.as_ref().write_all(&bytes[..len]).is_err() {
             break;
         }

@@ -5,15 +5,18 @@
 //! changes that follow the copy, as recovery does with the file.
 
 use std::hash::{DefaultHasher, Hasher};
+use std::mem;
 use std::ops::{Bound, RangeBounds};
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::journal::content::Content;
 use crate::journal::format::{Moment, decode_changes, put_change};
 use crate::journal::map::Journal;
+use crate::journal::state::State;
 
 /// A part ends with the entry that reaches this length.
 const PART_BYTES: usize = 256 << 10;
@@ -131,28 +134,43 @@ impl Journal {
         Ok((Sender { content, after: Bound::Unbounded, bytes: Vec::new() }, version))
     }
 
-    /// Begins to receive this `version` of the leader's map.
-    pub fn receive(&self, version: MapVersion) -> Result<Receiver> {
+    /// Begins to receive this `version` of a map. Returns `None` if it is so old that the records
+    /// of the next changes are deleted.
+    pub fn receive(&self, version: MapVersion) -> Result<Option<Receiver>> {
+        let queue = self.engine.queues().find(JOURNAL_TOPIC, 0);
+        if queue.is_some_and(|queue| version.next < queue.bounds().min.get()) {
+            return Ok(None);
+        }
         let old = self.with(|state| Ok(state.content.clone()))?;
-        Ok(Receiver { version, old, new: Content::default(), after: Bound::Unbounded })
+        Ok(Some(Receiver { version, old, new: Content::default(), after: Bound::Unbounded }))
     }
 
-    /// Replaces the map with one that was received completely. [`Journal::follow`] makes that
-    /// durable.
+    /// Replaces the map with one that was received completely, if the log has all later changes.
+    /// [`Journal::follow`] makes that durable.
     pub fn install(&self, receiver: Receiver) -> Result<()> {
-        let Receiver { version, new, .. } = receiver;
+        let Receiver { version, mut new, .. } = receiver;
         assert!(version.end <= self.engine.indexed(), "the map is never ahead of the log");
+        new.moment = Moment { position: self.engine.log().visible().end(), next: version.next };
         self.with(|state| {
-            state.content = new;
-            state.restart(Moment {
-                position: self.engine.log().visible().end(),
-                next: version.next,
-            });
-            state.content.set_logged(version.next);
-            state.has_new_deletions = true;
-            state.catch_up(&self.engine)
+            let old = replace_map(state, new);
+            let outcome = state.catch_up(&self.engine);
+            if outcome.is_err() || state.is_incomplete() {
+                // It may be the only one that has some changes.
+                replace_map(state, old);
+            }
+            outcome
         })
     }
+}
+
+/// Continues with a map that has no changes for the log, and returns the previous one.
+fn replace_map(state: &mut State, content: Content) -> Content {
+    let moment = content.moment;
+    let previous = mem::replace(&mut state.content, content);
+    state.restart(moment);
+    state.content.set_logged(moment.next);
+    state.has_new_deletions = true;
+    previous
 }
 
 /// Another release of Rust may calculate other hashes. Then all parts are fetched.

@@ -34,12 +34,13 @@ impl Transfer {
     /// Takes the next step. That is short, because appends may wait for the next fetch.
     pub fn advance(self, node: &Node, peer: &mut Peer) -> Result<Self> {
         match self {
-            Self::None => match peer.call::<Option<MapOffer>>(Request::Map)? {
-                Some(offer) => {
-                    Ok(Self::Receiving(node.journal.receive(offer.version)?, offer.epoch))
-                }
-                None => Ok(Self::None),
-            },
+            Self::None => {
+                let Some(offer) = peer.call::<Option<MapOffer>>(Request::Map)? else {
+                    return Ok(Self::None);
+                };
+                let receiver = node.journal.receive(offer.version)?;
+                Ok(receiver.map_or(Self::None, |receiver| Self::Receiving(receiver, offer.epoch)))
+            }
             Self::Receiving(mut receiver, epoch) => {
                 let Some(part) = peer.call::<Option<Part>>(Request::NextPart)? else {
                     return Self::Received(receiver, epoch).advance(node, peer);

@@ -25,9 +25,6 @@ const PROMPT_MS: u64 = 500;
 /// because an election would not ask the other nodes for what they have acknowledged.
 const NOBODY: u64 = 1;
 
-/// Time without a change of the set after which a former member counts as removed.
-const REMOVAL_MS: u64 = 600_000;
-
 /// What the agent has to do, in this order.
 #[derive(Debug, Default)]
 pub struct Decision {
@@ -92,8 +89,6 @@ struct Leadership {
     /// The followers in all states since the last one that enough members remember.
     recent: BTreeSet<u64>,
     paces: Paces,
-    /// The version of the state, and since when it is known.
-    version: (u64, u64),
 }
 
 /// The input of a decision.
@@ -524,9 +519,6 @@ impl Decider {
         let Facts { view, report, now_ms } = facts;
         let min_followers = report.min_followers;
         let mut next = Group { min_followers, is_restored: false, ..group.clone() };
-        if now_ms - leadership.version.1 > REMOVAL_MS {
-            next.forget_former();
-        }
         next.stores.insert(self.identity.name.clone(), self.memory.store);
         let too_slow = leadership.too_slow(report, group);
         for (name, node) in &view.nodes {
@@ -621,15 +613,11 @@ impl Leadership {
             awaited: awaited.collect(),
             recent: BTreeSet::new(),
             paces: Paces::new(patience_ms, now_ms),
-            version: (group.version, now_ms),
         }
     }
 
     fn observe(&mut self, facts: Facts<'_>, group: &Group) {
         let Facts { view, report, now_ms } = facts;
-        if self.version.0 != group.version {
-            self.version = (group.version, now_ms);
-        }
         let members = followers(group);
         let remembers =
             |node: &&Node| members.contains(&node.incarnation) && node.version == group.version;

@@ -56,23 +56,54 @@ pub fn is_outdated(view: &View, group: &Group) -> bool {
     })
 }
 
+/// The answers of some stores.
+#[derive(Clone, Copy, Debug, Default)]
+struct Tally {
+    stores: usize,
+    /// The stores whose nodes have answered, perhaps from another store.
+    answers: usize,
+    /// The stores that have answered themselves.
+    witnesses: usize,
+}
+
+impl Tally {
+    /// Adds at most `limit` stores of `other`, beginning with its witnesses.
+    fn add(self, other: Self, limit: usize) -> Self {
+        Self {
+            stores: self.stores + other.stores.min(limit),
+            answers: self.answers + other.answers.min(limit),
+            witnesses: self.witnesses + other.witnesses.min(limit),
+        }
+    }
+
+    fn confirms(self, group: &Group) -> bool {
+        let others = self.stores - self.witnesses;
+        // With many more nodes than `min_followers` needs, a minority may have continued alone.
+        // That is only assumed if etcd is known to have lost data.
+        let has_majority = self.witnesses > others && !group.is_restored;
+        let has_few_others = self.witnesses > 0 && !group.is_quorum(others);
+        // A store that was replaced has forgotten everything, and waiting for it is useless.
+        has_majority || has_few_others || self.answers == self.stores
+    }
+}
+
 fn is_confirmed(view: &View, group: &Group, report: &Replication, round: u64) -> bool {
     let nodes = view.identify(group);
-    let mut answers = 0;
-    let mut witnesses = 0;
+    let mut members = Tally::default();
+    let mut former = Tally::default();
     for (name, &store) in &group.stores {
         // A follower cannot know more than its leader, whether it reaches etcd or not.
         let member = group.in_sync.get(name);
         let follows = member.is_some_and(|&member| connected(report, member).is_some());
         let answer = nodes.get(name).filter(|node| node.round >= round);
-        answers += usize::from(follows || answer.is_some());
-        witnesses += usize::from(follows || answer.is_some_and(|node| node.store == store));
+        let tally = if member.is_some() { &mut members } else { &mut former };
+        tally.stores += 1;
+        tally.answers += usize::from(follows || answer.is_some());
+        tally.witnesses += usize::from(follows || answer.is_some_and(|node| node.store == store));
     }
-    let others = group.stores.len() - witnesses;
-    // With many more nodes than `min_followers` needs, a minority may have continued alone. That is
-    // only assumed if etcd is known to have lost data.
-    let has_majority = witnesses > others && !group.is_restored;
-    let has_witnesses = has_majority || witnesses > 0 && !group.is_quorum(others);
-    // A store that was replaced has forgotten everything, and waiting for it is useless.
-    (has_witnesses || answers == group.stores.len()) && !is_outdated(view, group)
+    // Former members beyond the usual size of a group may have been removed for good.
+    let usual_size = 2 * group.min_followers as usize + 1;
+    let usual = members.add(former, usual_size.saturating_sub(members.stores));
+    let all = members.add(former, former.stores);
+    (usual.confirms(group) || all.confirms(group)) && !is_outdated(view, group)
 }

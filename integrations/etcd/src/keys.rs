@@ -62,7 +62,7 @@ pub struct Group {
     /// The names and incarnations of the members, including the leader. Each of these incarnations
     /// has flushed all acknowledged records.
     pub in_sync: BTreeMap<String, u64>,
-    /// The stores of the members by name, and of recent ones.
+    /// The stores of the members by name, and of former ones that no node has replaced.
     #[serde(default)]
     pub stores: BTreeMap<String, u64>,
     /// The incarnations among the members that have stopped, and the ends of their logs. A log that
@@ -243,18 +243,6 @@ impl Group {
         }
         self.in_sync.insert(name.to_owned(), node.incarnation);
         self.stores.insert(name.to_owned(), node.store);
-    }
-
-    /// Forgets former members, except for as many as make a group of the usual size.
-    pub fn forget_former(&mut self) {
-        let usual_size = 2 * self.min_followers as usize + 1;
-        let mut room = usual_size.saturating_sub(self.in_sync.len());
-        self.stores.retain(|name, _| {
-            let is_member = self.in_sync.contains_key(name);
-            let is_kept = is_member || room > 0;
-            room = room.saturating_sub(usize::from(!is_member));
-            is_kept
-        });
     }
 
     /// Makes this the state after `previous`.

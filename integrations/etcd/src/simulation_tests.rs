@@ -796,12 +796,27 @@ fn one_machine_may_be_missing_if_etcd_was_shut_down_before_the_last_nodes() {
 }
 
 #[test]
-fn nodes_that_were_removed_long_ago_need_not_confirm_anything() {
+fn nodes_that_were_removed_need_not_confirm_anything() {
+    for nodes in 4..=6 {
+        let mut world = World::new(0, nodes, 1);
+        let removed = world.followers()[2..].to_vec();
+        world.stop(&removed);
+        world.run(LEASE_MS);
+        world.kill(world.leader());
+        world.restore_etcd(world.etcd.clone());
+        assert!(world.acknowledges_within(LEASE_MS + 1000), "{nodes} nodes");
+    }
+}
+
+#[test]
+fn most_nodes_of_a_large_group_suffice_after_an_orderly_shutdown() {
     let mut world = World::new(0, 5, 1);
-    let removed = world.followers()[2..].to_vec();
-    world.stop(&removed);
-    world.run(LEASE_MS);
-    assert_eq!(world.group().stores.len(), 5);
-    world.run(600_000);
-    assert_eq!(world.group().stores.len(), 3);
+    let mut order = world.followers();
+    order.push(world.leader());
+    for &at in &order {
+        world.stop(&[at]);
+        world.run(1000);
+    }
+    order[1..4].iter().for_each(|&at| world.start(at));
+    assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
 }

@@ -480,7 +480,7 @@ fn a_failover_undoes_a_deletion_beside_a_bad_sector_in_its_index() {
     disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
     follow(&first, 2, &second);
     let end = second.watermarks().unwrap().appended;
-    wait_for(&first, |report| report.acknowledged >= Some(end));
+    wait_for(&first, |report| report.acknowledged >= Some(end) && report.can_lead);
     suspend(&second);
     let role = NodeRole::Leader { in_sync: vec![report(&second).incarnation] };
     first.assign(&assignment(&first, 3, role)).unwrap();

@@ -162,6 +162,36 @@ fn a_node_without_a_leader_gets_the_state_from_a_peer() {
     assert_eq!(Moment::of(&member), expected);
 }
 
+/// The records between the two maps are deleted, so the node's own is the better one.
+#[test]
+fn a_node_does_not_take_the_state_of_a_peer_that_is_too_far_behind() {
+    let machines = group::<3>();
+    let [leader, stale, member] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&stale, &member]);
+    leader.set_state("1", Some(b"old")).unwrap();
+    wait_for_copy(&stale, &leader);
+    suspend(&stale);
+    lead(&leader, 1, &[&member]);
+    move_on(&leader);
+    leader.set_state("2", Some(b"later")).unwrap();
+    wait_for_copy(&member, &leader);
+    let start = leader.watermarks().unwrap().start;
+    wait_for(&member, |_| member.watermarks().unwrap().start == start);
+    drop((leader, member));
+
+    machines[2].disk.lose(format!("{ROOT}/.spanlog/journal").as_ref());
+    let member = machines[2].open();
+    let link = Link::to(&report(&stale).address.unwrap());
+    let role = NodeRole::Waiting { reason: "no node leads".into() };
+    let peers = vec![link.address.clone()];
+    member.assign(&Assignment { peers, ..assignment(&member, 1, role) }).unwrap();
+    // The frame of `Request::Map`. The second one shows that the first attempt has ended.
+    let attempts = || link.requests().windows(5).filter(|frame| *frame == [0, 0, 0, 1, 6]).count();
+    wait_for(&member, |_| attempts() >= 2);
+    assert!(!report(&member).can_lead);
+    assert_eq!(member.state("1").unwrap(), None);
+}
+
 #[test]
 fn a_former_leader_fetches_only_the_part_of_the_state_that_differs() {
     /// The frame of `Request::Entries`.

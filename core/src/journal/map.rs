@@ -777,7 +777,12 @@ impl Journal {
         self.with(|state| {
             state.has_leader = false;
             let mut changes = vec![origin, policy, (INCOMPLETE.to_owned(), None)];
-            changes.retain(|(key, value)| state.content.values().get(key) != value.as_deref());
+            // The last leader may have left a part of a group. Only a whole one takes the maps past
+            // it, and otherwise its deletion would look like a loss of changes.
+            let is_torn = state.content.moment.next < next_offset(&self.engine);
+            changes.retain(|(key, value)| {
+                is_torn || state.content.values().get(key) != value.as_deref()
+            });
             state.write(&self.engine, &mut changes, true)
         })
     }

@@ -105,5 +105,7 @@ fn is_confirmed(view: &View, group: &Group, report: &Replication, round: u64) ->
     let usual_size = 2 * group.min_followers as usize + 1;
     let usual = members.add(former, usual_size.saturating_sub(members.stores));
     let all = members.add(former, former.stores);
-    (usual.confirms(group) || all.confirms(group)) && !is_outdated(view, group)
+    let has_all_members = members.witnesses > 0 && members.witnesses == members.stores;
+    let suffices = if group.is_restored { has_all_members } else { usual.confirms(group) };
+    (suffices || all.confirms(group)) && !is_outdated(view, group)
 }

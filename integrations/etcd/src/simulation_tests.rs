@@ -820,3 +820,33 @@ fn most_nodes_of_a_large_group_suffice_after_an_orderly_shutdown() {
     order[1..4].iter().for_each(|&at| world.start(at));
     assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
 }
+
+#[test]
+fn former_members_do_not_confirm_a_stale_state_after_etcd_has_lost_its_data() {
+    let mut world = World::new(0, 5, 1);
+    let leader = world.leader();
+    let [first, second, former, member] = world.followers()[..] else { panic!() };
+    for at in [first, second, former, member, leader] {
+        world.stop(&[at]);
+        world.run(1000);
+    }
+    [leader, first, second].into_iter().for_each(|at| world.start(at));
+    assert!(world.acknowledges_within(LEASE_MS));
+    (0..5).for_each(|at| world.kill(at));
+    world.restore_etcd(View::default());
+    world.start(former);
+    world.start(member);
+    assert!(!world.acknowledges_within(3 * LEASE_MS) && !world.has_lost);
+}
+
+#[test]
+fn removed_nodes_are_not_needed_after_etcd_has_lost_its_data() {
+    let mut world = World::new(0, 6, 1);
+    let removed = world.followers()[2..].to_vec();
+    world.stop(&removed);
+    world.run(LEASE_MS);
+    world.restore_etcd(View::default());
+    world.run(1000);
+    world.kill(world.leader());
+    assert!(world.acknowledges_within(LEASE_MS + 1000));
+}

@@ -136,6 +136,33 @@ fn a_follower_reports_that_a_long_record_is_arriving_slowly() {
     wait_for(&follower, |report| !report.is_receiving);
 }
 
+#[test]
+fn a_change_that_a_failover_has_torn_is_not_missed_once_it_is_deleted() {
+    let [old, new, third] = group::<3>().map(|machine| machine.open());
+    let link = elect_linked(&old, &new);
+    old.set_state("color", Some(b"blue")).unwrap();
+    let before = end_of_log(&new);
+    link.set_stalled(true);
+    let change = start_write(&old, |store| store.set_state("long", Some(&[1; 200_000])));
+    wait_for(&old, |_| end_of_log(&old) > before + 200_000);
+    // All of it would take half a minute.
+    link.set_delay(Duration::from_millis(150));
+    link.set_stalled(false);
+    wait_for(&new, |report| report.flushed > before + 4096);
+    link.set_stalled(true);
+    elect(&new, 2, &[&third]);
+    suspend(&old);
+    change.join().unwrap().unwrap_err();
+    append(&new, 0..60);
+    assert!(new.trim(end_of_log(&new)).unwrap() > before + 4096);
+
+    let late = group::<1>()[0].open();
+    follow(&late, 2, &new);
+    wait_for_copy(&late, &new);
+    assert_eq!(late.state("color").unwrap().unwrap(), b"blue");
+    assert_eq!(late.state("long").unwrap(), None);
+}
+
 /// One node has the only whole log, and the other one the only whole map.
 #[test]
 fn a_node_without_a_leader_gets_the_state_from_a_peer() {

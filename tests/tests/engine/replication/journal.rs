@@ -1,5 +1,6 @@
 //! Followers have the cursors, the state and the deleted topics of their leader.
 
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -142,15 +143,13 @@ fn a_change_that_a_failover_has_torn_is_not_missed_once_it_is_deleted() {
     let link = elect_linked(&old, &new);
     old.set_state("color", Some(b"blue")).unwrap();
     let before = end_of_log(&new);
-    link.set_stalled(true);
-    let change = start_write(&old, |store| store.set_state("long", Some(&[1; 200_000])));
-    wait_for(&old, |_| end_of_log(&old) > before + 200_000);
-    // All of it would take half a minute.
+    // All of the change would take half a minute.
     link.set_delay(Duration::from_millis(150));
-    link.set_stalled(false);
+    let writer = Arc::clone(&old);
+    let change = thread::spawn(move || writer.set_state("long", Some(&[1; 200_000])));
     wait_for(&new, |report| report.flushed > before + 4096);
-    link.set_stalled(true);
     elect(&new, 2, &[&third]);
+    drop(link);
     suspend(&old);
     change.join().unwrap().unwrap_err();
     append(&new, 0..60);

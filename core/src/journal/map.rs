@@ -781,7 +781,7 @@ impl Journal {
             // it, and otherwise its deletion would look like a loss of changes.
             let is_torn = state.content.moment.next < next_offset(&self.engine);
             changes.retain(|(key, value)| {
-                is_torn || state.content.values().get(key) != value.as_deref()
+                is_torn && key == ORIGIN || state.content.values().get(key) != value.as_deref()
             });
             state.write(&self.engine, &mut changes, true)
         })

@@ -152,6 +152,10 @@ fn a_change_that_a_failover_has_torn_is_not_missed_once_it_is_deleted() {
     drop(link);
     suspend(&old);
     change.join().unwrap().unwrap_err();
+    // What the new leader has written must not make this map pass for a complete one.
+    follow(&old, 2, &new);
+    wait_for_copy(&old, &new);
+    assert_eq!(old.state("long").unwrap(), None);
     append(&new, 0..60);
     assert!(new.trim(end_of_log(&new)).unwrap() > before + 4096);
 

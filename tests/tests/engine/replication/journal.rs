@@ -1,6 +1,5 @@
 //! Followers have the cursors, the state and the deleted topics of their leader.
 
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -139,19 +138,17 @@ fn a_follower_reports_that_a_long_record_is_arriving_slowly() {
 
 #[test]
 fn a_change_that_a_failover_has_torn_is_not_missed_once_it_is_deleted() {
-    let [old, new, third] = group::<3>().map(|machine| machine.open());
+    let machines = group::<3>();
+    let [old, new, third] = machines.each_ref().map(Machine::open);
     let link = elect_linked(&old, &new);
     old.set_state("color", Some(b"blue")).unwrap();
     let before = end_of_log(&new);
     // All of the change would take half a minute.
     link.set_delay(Duration::from_millis(150));
-    let writer = Arc::clone(&old);
-    let change = thread::spawn(move || writer.set_state("long", Some(&[1; 200_000])));
+    thread::spawn(move || old.set_state("long", Some(&[1; 200_000])));
     wait_for(&new, |report| report.flushed > before + 4096);
     elect(&new, 2, &[&third]);
-    drop(link);
-    suspend(&old);
-    change.join().unwrap().unwrap_err();
+    let old = group::<1>()[0].with_disk(machines[0].disk.kill()).open();
     // What the new leader has written must not make this map pass for a complete one.
     follow(&old, 2, &new);
     wait_for_copy(&old, &new);

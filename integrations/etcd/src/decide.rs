@@ -333,9 +333,8 @@ impl Decider {
         let joined = current.filter(|group| group.has(&self.identity.name, report.incarnation));
         let led = joined.filter(|group| group.leader == self.identity.name);
         if self.stage == Stage::Stopping
-            && led.zip(self.leadership.as_ref()).is_none_or(|(group, leadership)| {
-                self.planned_successor(facts, group, leadership).is_none()
-            })
+            && (self.leadership.is_none()
+                || led.is_none_or(|group| self.planned_successor(facts, group).is_none()))
         {
             self.stage = Stage::Stopped;
         }
@@ -505,9 +504,11 @@ impl Decider {
         }
         let mut decision =
             Decision { assignment: Some(leadership.assign()), ..Decision::default() };
-        if let Some(name) = self.planned_successor(facts, group, &leadership) {
+        if let Some(name) = self.planned_successor(facts, group) {
             decision = wait(report, format!("{name} is taking over"));
             decision.swap = Some(succeed(view, &next, name));
+        } else if let Some(name) = self.faster_successor(facts, group, &leadership) {
+            decision.swap = Some(succeed(view, group, name));
         } else if let Some(name) = self.rescuer(facts, group, &leadership) {
             decision.swap = Some(succeed(view, group, name));
         } else if has_changed {
@@ -561,22 +562,42 @@ impl Decider {
     }
 
     /// Returns the member that leads next although this node could continue.
-    fn planned_successor<'a>(
+    fn planned_successor<'a>(&self, facts: Facts<'a>, group: &'a Group) -> Option<&'a String> {
+        let report = facts.report;
+        self.best_heir(facts, group, |node| {
+            let is_better = node.wants_to_lead || report.is_full && !node.is_full;
+            is_better && is_prompt(report, node.incarnation) || self.stage != Stage::Running
+        })
+    }
+
+    /// Returns a member that is much faster than this node. It takes over as after a failure,
+    /// because an orderly end of the leadership would wait for the slow disk.
+    fn faster_successor<'a>(
         &self,
         facts: Facts<'a>,
         group: &'a Group,
         leadership: &Leadership,
     ) -> Option<&'a String> {
+        let report = facts.report;
+        if !leadership.too_slow(report, group).contains(&report.incarnation) {
+            return None;
+        }
+        self.best_heir(facts, group, |node| {
+            let is_swift = leadership.paces.is_swift(report, node.incarnation);
+            is_swift && is_prompt(report, node.incarnation) && !node.is_full
+        })
+    }
+
+    /// Returns the best of the other members for which `is_due` is true.
+    fn best_heir<'a>(
+        &self,
+        facts: Facts<'a>,
+        group: &'a Group,
+        is_due: impl Fn(&Node) -> bool,
+    ) -> Option<&'a String> {
         let Facts { view, report, .. } = facts;
-        let is_too_slow = leadership.too_slow(report, group).contains(&report.incarnation);
-        let is_better = |node: &Node| {
-            let is_faster = is_too_slow && leadership.paces.is_swift(report, node.incarnation);
-            node.wants_to_lead || (report.is_full || is_faster) && !node.is_full
-        };
-        let heirs = view.heirs(group).filter(|(name, node)| {
-            let is_due = is_better(node) && is_prompt(report, node.incarnation);
-            **name != self.identity.name && (is_due || self.stage != Stage::Running)
-        });
+        let heirs =
+            view.heirs(group).filter(|(name, node)| **name != self.identity.name && is_due(node));
         let rank = |node: &Node| (Reverse(node.cost()), is_prompt(report, node.incarnation));
         heirs.max_by_key(|(_, node)| (node.wants_to_lead, rank(node))).map(|(name, _)| name)
     }

@@ -609,6 +609,20 @@ fn appends_do_not_wait_for_a_node_that_is_much_slower_than_the_others() {
     }
 }
 
+/// The agent would wait for the slow disk to end the leadership, and only then tell the others.
+#[test]
+fn a_slow_leader_is_replaced_before_it_steps_down() {
+    let mut world = World::new(0, 3, 1);
+    let slow = world.leader();
+    world.machines[slow].stall_ms = 1000;
+    let deadline_ms = world.now_ms + LEASE_MS + 1000;
+    while world.leader() == slow {
+        assert!(world.now_ms < deadline_ms);
+        world.run(TICK_MS);
+        assert!(world.machines[slow].in_sync().is_some());
+    }
+}
+
 #[test]
 fn a_slow_follower_replaces_one_that_has_failed() {
     for is_killed in [true, false] {

@@ -7,7 +7,8 @@ import shutil
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 
 import pytest
 from etcd import Etcd
@@ -76,6 +77,27 @@ def append(nodes, body):
     wait_until(lambda: all(body in node.bodies() for node in nodes))
 
 
+@contextmanager
+def hang_flushes(*target):
+    """Lets no flush of the threads end that these options of strace select."""
+    options = ("--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=3600s", *target)
+    with subprocess.Popen(["strace", "-o/dev/null", *options], stderr=subprocess.PIPE) as strace:
+        try:
+            assert b"attached" in strace.stderr.readline()
+            yield
+        finally:
+            strace.kill()
+
+
+def find_thread(node, name):
+    for thread in Path(f"/proc/{node.process.pid}/task").iterdir():
+        # Other threads may end meanwhile.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            if (thread / "comm").read_text() == f"{name}\n":
+                return thread.name
+    pytest.fail(f"no thread is called {name}")
+
+
 def test_failover_works_with_tls_and_after_tokens_have_expired(create_etcd, create_node, tmp_path):
     etcd = create_etcd("--auth-token-ttl=2", "--bcrypt-cost=4", "--logger=zap", has_tls=True)
     etcd.ctl("role", "add", "orders")
@@ -136,6 +158,30 @@ def test_promote_and_a_signal_hand_over_without_waiting_for_a_lease(create_etcd,
     assert state(etcd)["leader"] != follower.address
     assert etcd.ctl("get", f"/spanlog/orders/nodes/{follower.address}") == ""
     append(nodes, "second")
+
+
+def test_a_deposed_leader_follows_although_its_disk_hangs(create_etcd, create_node):
+    """Otherwise its clients would stay with it, and wait for followers that have left."""
+    # Attaching to a process needs root too.
+    if obstacle := find_obstacle():
+        pytest.skip(obstacle)
+    etcd = create_etcd()
+    nodes = start_group(create_node, etcd, LONG_LEASE)
+    leader = find_leader(nodes)
+
+    def saved_state():
+        key = etcd.ctl("get", "--print-value-only", f"/spanlog/orders/nodes/{leader.address}")
+        group = state(etcd)
+        is_final = group["floor"]["log_epoch"] == group["epoch"]
+        return is_final and json.loads(key)["version"] == group["version"] and group
+
+    group = wait_until(saved_state)
+    successor = next(node for node in nodes if node is not leader)
+    group.update(leader=successor.address, epoch=group["epoch"] + 1, version=group["version"] + 1)
+    with hang_flushes("-p", find_thread(leader, "spanlog-agent")):
+        etcd.ctl("put", "/spanlog/orders/state", json.dumps(group))
+        wait_until(lambda: leader.report()["leader"] == successor.address, leader.describe)
+    append(nodes, "first")
 
 
 def test_new_stores_get_the_segment_size_of_their_group(create_etcd, create_node):
@@ -279,20 +325,14 @@ def test_a_damaged_node_does_not_trust_keys_that_etcd_cannot_expire(create_etcd,
     wait_until(lambda: set(etcd.ctl("lease", "list").splitlines()[1:]) - leases)
 
     # With a disk that hangs, etcd still renews leases, but deletes no keys.
-    options = ("--trace=fdatasync", "--inject=fdatasync:delay_enter=3600s")
-    command = ["strace", "-fo/dev/null", *options, f"-p{etcd.members[0].process.pid}"]
-    with subprocess.Popen(command, stderr=subprocess.PIPE) as strace:
-        try:
-            assert b"attached" in strace.stderr.readline()
-            put = ["etcdctl", f"--endpoints={etcd.urls}", "--command-timeout=1s", "put", "a", "b"]
-            wait_until(lambda: subprocess.run(put, check=False).returncode != 0)
-            for other in nodes[1:]:
-                other.kill()
-            wait_until(
-                lambda: "discarding" in node.output or node.output.count("waiting for another") > 1
-            )
-        finally:
-            strace.kill()
+    with hang_flushes("-f", f"-p{etcd.members[0].process.pid}"):
+        put = ["etcdctl", f"--endpoints={etcd.urls}", "--command-timeout=1s", "put", "a", "b"]
+        wait_until(lambda: subprocess.run(put, check=False).returncode != 0)
+        for other in nodes[1:]:
+            other.kill()
+        wait_until(
+            lambda: "discarding" in node.output or node.output.count("waiting for another") > 1
+        )
     assert "discarding" not in node.output
 
 

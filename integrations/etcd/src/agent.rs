@@ -5,10 +5,11 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
-use spanlog::embedding::NodeRole;
+use spanlog::embedding::{Assignment, NodeRole};
 use spanlog::internal::disk::{Disk, OsDisk};
 use spanlog::internal::{agent_lock_path, start_thread, with_reserve};
 use spanlog::report::Replication;
+use spanlog::report::ReplicationState::Leading;
 use spanlog::{Error, ErrorKind, Options, Result, Store};
 
 use crate::args::{EtcdArgs, invalid};
@@ -178,9 +179,16 @@ impl Worker {
             self.decider.decide(view.as_ref(), &report, now_ms);
         let role = assignment.as_ref().map(|assignment| &assignment.role);
         let ends_role = matches!(role, Some(NodeRole::Waiting { .. })) && !is_idle(&report);
-        // A store that fails must still be able to give up its leadership.
-        let saved = self.save_memory();
-        let assigned = assignment.map_or(Ok(()), |assignment| self.store.assign(&assignment));
+        let is_deposed = matches!(role, Some(NodeRole::Follower { .. })) && report.state == Leading;
+        // A store whose disk fails or is slow must still give up its leadership at once. It gets no
+        // record of the new epoch before its successor has saved that state.
+        let (saved, assigned) = if is_deposed {
+            let assigned = self.assign(assignment);
+            (self.save_memory(), assigned)
+        } else {
+            let saved = self.save_memory();
+            (saved, self.assign(assignment))
+        };
         let Some(view) = view else { return assigned.and(saved).map(|()| ends_role) };
         if let Some(round) = round {
             self.session.put(ROUND, &round, 0);
@@ -195,6 +203,10 @@ impl Worker {
             self.publish(&view, &Node { lease, ..node });
         }
         assigned.and(saved).map(|()| swap.is_some() || ends_role)
+    }
+
+    fn assign(&self, assignment: Option<Assignment>) -> Result<()> {
+        assignment.map_or(Ok(()), |assignment| self.store.assign(&assignment))
     }
 
     fn save_memory(&mut self) -> Result<()> {

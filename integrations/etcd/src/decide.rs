@@ -14,7 +14,7 @@ use spanlog::embedding::{Assignment, NodeRole};
 use spanlog::report::ReplicationState::Leading;
 use spanlog::report::{FollowerReport, Promotion, Replication};
 
-use crate::doubt::{Doubt, OUTDATED, is_outdated};
+use crate::doubt::{Doubt, OUTDATED, can_be_confirmed, is_outdated};
 use crate::election::{best, elect, needs_election};
 use crate::keys::{Group, Memory, Node, Progress, View};
 use crate::pace::{Paces, connected};
@@ -43,7 +43,7 @@ pub struct Decision {
 #[derive(Clone, Debug)]
 pub struct Decider {
     identity: Identity,
-    /// The agent saves this before it applies a decision.
+    /// The agent saves this before it applies a decision, unless that deposes the node.
     memory: Memory,
     doubt: Doubt,
     /// The lag from which a follower has failed. The rest of the lease is for replacing it.
@@ -292,6 +292,7 @@ impl Decider {
             epoch: report.epoch,
             version: self.memory.group.as_ref().map_or(0, |group| group.version),
             round,
+            is_in_doubt: self.doubt.is_open(),
             can_lead: report.can_lead && is_staying && !self.memory.is_clone,
             is_full: report.is_full,
             start: if has_history { 0 } else { report.start.get() },
@@ -438,9 +439,12 @@ impl Decider {
             };
         }
         let heirs = || view.heirs(group);
-        let least_cost = heirs().map(|(_, node)| node.cost()).min();
+        // Nobody waits for a node whose doubt lasts until a failed one is back.
+        let lacks_answers = !can_be_confirmed(view, group, report);
+        let rank = |node: &Node| (node.is_in_doubt && lacks_answers, node.cost());
+        let best_rank = heirs().map(|(_, node)| rank(node)).min();
         let is_next = heirs()
-            .any(|(name, node)| *name == self.identity.name && Some(node.cost()) == least_cost)
+            .any(|(name, node)| *name == self.identity.name && Some(rank(node)) == best_rank)
             && heirs().all(|(name, _)| *name != group.leader)
             // Otherwise this would only stop nodes that work without etcd.
             && group.is_quorum(view.nodes_of(group.group_id).count())

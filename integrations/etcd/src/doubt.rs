@@ -43,8 +43,19 @@ impl Doubt {
     /// Returns true if `group` is the latest state. That remains so for later ones.
     pub fn is_resolved(&mut self, view: &View, group: &Group, report: &Replication) -> bool {
         self.question.take_if(|&mut round| is_confirmed(view, group, report, round));
-        self.question.is_none()
+        !self.is_open()
     }
+
+    /// Returns true while this node awaits answers.
+    pub fn is_open(&self) -> bool {
+        self.question.is_some()
+    }
+}
+
+/// Returns true if the answers of all registered nodes would resolve a doubt.
+pub fn can_be_confirmed(view: &View, group: &Group, report: &Replication) -> bool {
+    // Every node has answered the round before the first one.
+    is_confirmed(view, group, report, 0)
 }
 
 /// Returns true if a node knows a later state than etcd.

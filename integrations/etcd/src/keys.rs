@@ -95,6 +95,9 @@ pub struct Node {
     /// The last round of questions that it has seen, and so answered (`doubt.rs`).
     #[serde(default)]
     pub round: u64,
+    /// True until enough nodes have answered its own question.
+    #[serde(default)]
+    pub is_in_doubt: bool,
     pub can_lead: bool,
     pub is_full: bool,
     /// The start of its log, or 0 if that is known to have all of the leader's. The others delete

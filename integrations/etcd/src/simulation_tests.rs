@@ -738,9 +738,25 @@ fn a_node_with_less_history_leads_if_the_other_one_doubts_its_state() {
     world.kill(world.leader());
     world.kill(dead);
     world.start_agent(doubtful);
-    known_fault("doubtful-node-holds-up-a-failover", world.acknowledges_within(3 * LEASE_MS));
-    world.start(dead);
-    assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
+    assert!(world.acknowledges_within(LEASE_MS + 1000) && !world.has_lost);
+    assert_eq!(world.leader(), small);
+}
+
+#[test]
+fn a_node_with_less_history_waits_for_a_doubt_that_can_be_resolved() {
+    let mut world = World::new(0, 3, 1);
+    let leader = world.leader();
+    let [doubtful, small] = world.followers()[..] else { panic!() };
+    world.machines[small].disk.start = Position::new(10);
+    world.run(1000);
+    world.kill(leader);
+    world.etcd.nodes.remove(&leader.to_string());
+    world.start_agent(doubtful);
+    world.step_agent(doubtful);
+    assert!(world.etcd.nodes[&doubtful.to_string()].is_in_doubt);
+    world.step_agent(small);
+    assert!(world.acknowledges_within(1000) && !world.has_lost);
+    assert_eq!(world.leader(), doubtful);
 }
 
 #[test]

@@ -14,8 +14,8 @@ use spanlog::embedding::{Assignment, NodeRole};
 use spanlog::report::ReplicationState::Leading;
 use spanlog::report::{FollowerReport, Promotion, Replication};
 
-use crate::doubt::{Doubt, OUTDATED, can_be_confirmed, is_outdated};
-use crate::election::{best, elect, needs_election};
+use crate::doubt::{Doubt, OUTDATED, is_outdated};
+use crate::election::{best, elect, needs_election, takeover_cost};
 use crate::keys::{Group, Memory, Node, Progress, View};
 use crate::pace::{Paces, connected};
 
@@ -439,12 +439,10 @@ impl Decider {
             };
         }
         let heirs = || view.heirs(group);
-        // Nobody waits for a node whose doubt lasts until a failed one is back.
-        let lacks_answers = !can_be_confirmed(view, group, report);
-        let rank = |node: &Node| (node.is_in_doubt && lacks_answers, node.cost());
-        let best_rank = heirs().map(|(_, node)| rank(node)).min();
+        let cost = |node| takeover_cost(view, node);
+        let least_cost = heirs().map(|(_, node)| cost(node)).min();
         let is_next = heirs()
-            .any(|(name, node)| *name == self.identity.name && Some(rank(node)) == best_rank)
+            .any(|(name, node)| *name == self.identity.name && Some(cost(node)) == least_cost)
             && heirs().all(|(name, _)| *name != group.leader)
             // Otherwise this would only stop nodes that work without etcd.
             && group.is_quorum(view.nodes_of(group.group_id).count())

@@ -9,7 +9,7 @@
 
 use spanlog::report::Replication;
 
-use crate::keys::{Group, View};
+use crate::keys::{Group, Node, View};
 use crate::pace::connected;
 
 pub const OUTDATED: &str = "etcd lacks the state that this node knows: check --etcd and \
@@ -52,10 +52,11 @@ impl Doubt {
     }
 }
 
-/// Returns true if the answers of all registered nodes would resolve a doubt.
-pub fn can_be_confirmed(view: &View, group: &Group, report: &Replication) -> bool {
-    // Every node has answered the round before the first one.
-    is_confirmed(view, group, report, 0)
+/// Returns true if a node without followers remains in doubt until a failed one is back.
+pub fn lacks_answers(view: &View, node: &Node) -> bool {
+    // Every registered node has answered the round before the first one.
+    let can_be_confirmed = |group| is_confirmed(view, group, &Replication::default(), 0);
+    node.is_in_doubt && !view.group.as_ref().is_none_or(can_be_confirmed)
 }
 
 /// Returns true if a node knows a later state than etcd.

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use crate::doubt::{OUTDATED, is_outdated};
+use crate::doubt::{OUTDATED, is_outdated, lacks_answers};
 use crate::keys::{Group, Node, View};
 
 /// Returns true if the registered nodes have all acknowledged records, given that the caller, which
@@ -71,5 +71,11 @@ pub fn best(view: &View, is_valid: impl Fn(&Node) -> bool) -> Option<&String> {
         return None;
     }
     let valid = view.nodes.iter().filter(|(_, node)| node.can_lead && is_valid(node));
-    valid.max_by_key(|(_, node)| (node.progress, Reverse(node.cost()))).map(|(name, _)| name)
+    let rank = |node: &Node| (node.progress, Reverse(takeover_cost(view, node)));
+    valid.max_by_key(|(_, node)| rank(node)).map(|(name, _)| name)
+}
+
+/// Returns what it would cost to leave a takeover to `node`. The worst is to wait for a failed one.
+pub fn takeover_cost(view: &View, node: &Node) -> impl Ord + use<> {
+    (lacks_answers(view, node), node.cost())
 }

@@ -731,15 +731,23 @@ fn a_slow_leader_hands_over_although_it_has_the_longest_history() {
 
 #[test]
 fn a_node_with_less_history_leads_if_the_other_one_doubts_its_state() {
-    let mut world = World::new(0, 4, 1);
-    let [doubtful, small, dead] = world.followers()[..] else { panic!() };
-    world.machines[small].disk.start = Position::new(10);
-    world.run(1000);
-    world.kill(world.leader());
-    world.kill(dead);
-    world.start_agent(doubtful);
-    assert!(world.acknowledges_within(LEASE_MS + 1000) && !world.has_lost);
-    assert_eq!(world.leader(), small);
+    for needs_election in [false, true] {
+        let mut world = World::new(0, 4, 1);
+        let [doubtful, small, dead] = world.followers()[..] else { panic!() };
+        world.machines[small].disk.start = Position::new(10);
+        world.run(1000);
+        world.kill(world.leader());
+        if needs_election {
+            world.machines[small].disk.log = world.machines[doubtful].disk.log.clone();
+            world.start(small);
+            world.run(500);
+            world.start(doubtful);
+        }
+        world.kill(dead);
+        world.start_agent(doubtful);
+        assert!(world.acknowledges_within(LEASE_MS + 1000) && !world.has_lost);
+        assert_eq!(world.leader(), small);
+    }
 }
 
 #[test]

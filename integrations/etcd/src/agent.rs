@@ -180,8 +180,8 @@ impl Worker {
         let role = assignment.as_ref().map(|assignment| &assignment.role);
         let ends_role = matches!(role, Some(NodeRole::Waiting { .. })) && !is_idle(&report);
         let is_deposed = matches!(role, Some(NodeRole::Follower { .. })) && report.state == Leading;
-        // A store whose disk fails or is slow must still give up its leadership at once. It saves the
-        // new epoch itself before it copies a record, so it cannot confirm the old state.
+        // A store whose disk fails or is slow must still give up its leadership at once. It saves
+        // the new epoch itself before it copies a record, so it cannot confirm the old state.
         let (saved, assigned) = if is_deposed {
             let assigned = self.assign(assignment);
             (self.save_memory(), assigned)

@@ -52,7 +52,7 @@ impl Doubt {
     }
 }
 
-/// Returns true if a node without followers remains in doubt until a failed one is back.
+/// Returns true if a node without followers has a doubt that the registered ones cannot resolve.
 pub fn lacks_answers(view: &View, node: &Node) -> bool {
     // Every registered node has answered the round before the first one.
     let can_be_confirmed = |group| is_confirmed(view, group, &Replication::default(), 0);

@@ -161,6 +161,16 @@ impl Survey {
     }
 }
 
+/// Returns the end of a read-only log whose records stop at `scanned`. That is where the writer
+/// continues, whether or not an offset table shows it. Only the writer can fill the rest of a
+/// segment, so the log of a reader does not continue from within one.
+pub(super) fn end_for_reader(survey: &Survey, scanned: Position) -> Position {
+    if survey.snapshot.last().is_some_and(|last| scanned < last.end()) {
+        return scanned;
+    }
+    survey.end_of_lost(scanned).unwrap_or(scanned)
+}
+
 /// Returns true if the records stop in a segment without a padding, and the last checkpoint covers
 /// all offline ones. No record is written, or counts as durable, before the padding that precedes
 /// it. So a later segment has only what a power failure may lose.

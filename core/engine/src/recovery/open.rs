@@ -12,6 +12,7 @@ use std::sync::atomic::AtomicU64;
 use super::broker::adopt_queues;
 use super::gaps::{allow_gaps, end_at_unknown_gap, index_until_gap, settle_end};
 use super::kept::KeptDamage;
+use super::log_end::end_for_reader;
 use super::new_root::restore_checkpoint;
 use super::offsets::former_starts;
 use super::renewal::renew_unfinished;
@@ -403,11 +404,7 @@ impl Survey {
         if built_with_gaps {
             require_directories(&self, "the queues lack messages that may be there")?;
         }
-        let mut from = bridge.as_ref().map(|bridge| bridge.from).or(restored);
-        if from.is_none() && self.options.read_only && self.snapshot.segments().is_empty() {
-            // A writer continues there too.
-            from = self.end_of_lost(self.first_base());
-        }
+        let from = bridge.as_ref().map(|bridge| bridge.from).or(restored);
         let from = from.unwrap_or_else(|| self.first_base());
         self.prepare_replay(from, is_restored, built_with_gaps)?;
         // The file may be older than the offset table, which only covers acknowledged records.
@@ -458,6 +455,9 @@ impl Survey {
             && let Some(acknowledged) = acknowledged
         {
             report.end = settle_end(&self, report.end, acknowledged)?;
+        }
+        if self.options.read_only {
+            report.end = end_for_reader(&self, report.end);
         }
         let found_end = report.end;
         let expected = self.expected_end(&mut report)?;

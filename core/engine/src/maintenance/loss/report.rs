@@ -87,7 +87,7 @@ fn offline_ranges(
     let is_certain = offline.len() == 1 && engine.directories.registry().doubtful.is_empty();
     let path = if is_certain { Some(&offline[0].path) } else { None };
     let gaps = without(&snapshot.gaps_in(engine.log.start()..end), lost);
-    // A read-only store does not continue after an abandoned range without a later segment.
+    // A refresh does not continue after an abandoned range without a later segment.
     let gaps = without(&gaps, &engine.directories.registry().lost_positions());
     for gap in gaps {
         let source = snapshot.prefix_at(gap.start).and_then(|prefix| prefix.source);

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::Role;
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
@@ -377,32 +376,4 @@ fn corrupt_files_about_backups_stop_no_store_and_allow_no_update() {
     disk.corrupt(Path::new("/backup/.spanlog/source"), 11, &[0; 60]).unwrap();
     assert_eq!(store.backup("/backup").unwrap_err().kind(), ErrorKind::Invalid);
     check(&open_backup(&disk, "/backup"), 0..6);
-}
-
-/// No segment follows the abandoned range, and no offset table shows where the log continues.
-#[test]
-fn a_reader_that_rebuilds_its_queues_copies_the_loss_of_the_last_segments() {
-    for messages in [5, 80] {
-        let machine = Machine::default();
-        let store = machine.open(options());
-        append(&store, 0..messages);
-        let last = active_directory(&store);
-        for other in DIRS.iter().filter(|dir| Path::new(dir) != last) {
-            store.set_role(other, Role::ReadOnly).unwrap();
-        }
-        store.close().unwrap();
-        machine.mem.lose(&last);
-        let store = machine.open(bare_options().allow_offline(true));
-        store.remove_directory(&last).unwrap();
-        let end = store.watermarks().unwrap().appended;
-        assert!(store.segments().unwrap().iter().all(|segment| segment.base < end));
-        store.close().unwrap();
-
-        machine.mem.lose(&Path::new(ROOT).join(".spanlog/queues"));
-        let reader = machine.open(bare_options().read_only(true));
-        assert_eq!(reader.watermarks().unwrap().appended, end);
-        assert_eq!(reader.backup("/backup").unwrap().end, end);
-        let lost = |store: &Store| store.losses().unwrap().last().unwrap().positions.end;
-        assert_eq!(lost(&open_backup(&machine.mem, "/backup")), end);
-    }
 }

@@ -57,6 +57,7 @@ mod queue_outages;
 mod queue_rebuilds;
 mod queue_simulation;
 mod races;
+mod readers_of_losses;
 mod recovery;
 mod refused_reads;
 mod regressions;

@@ -16,7 +16,7 @@ use crate::engine::background::{Checkpointer, write_metadata};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{LOSSES, is_unreadable, private_dir};
 use crate::index::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
-use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill, backfill_end};
+use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill, backfill_end, restore};
 use crate::index::missing::KnownLosses;
 use crate::log::{LogState, end_incomplete_segment, renew_placeholder};
 
@@ -222,6 +222,37 @@ pub(crate) fn load_losses(engine: &Engine) -> Result<bool> {
     extend_queues(engine, &ranges)?;
     engine.losses.count_change();
     Ok(!ranges.is_empty())
+}
+
+/// Returns the lost ranges as they were last computed. Uses no disk.
+pub(crate) fn known_losses(engine: &Engine) -> Arc<Vec<MissingRange>> {
+    LossList::lock(engine).known.ranges.clone().unwrap_or_default()
+}
+
+/// In a read-only store: gives the queues the messages of the `former` losses that the writing
+/// process has restored. Its log begins at `start`. Returns true if there are any.
+pub(crate) fn follow_restored(engine: &Engine, former: &[MissingRange], start: Position) -> bool {
+    let mut still_lost = OffsetSet::default();
+    for mut range in known_losses(engine).to_vec() {
+        still_lost.claim(&mut range);
+    }
+    let gaps = lost_gaps(engine);
+    let mut has_restored = false;
+    for mut range in former.iter().cloned() {
+        // Later records are indexed when they are read.
+        let was_passed = start < range.positions.end && range.positions.end <= engine.indexed();
+        let has_segments = !without(std::slice::from_ref(&range.positions), &gaps).is_empty();
+        if !was_passed || !has_segments {
+            continue;
+        }
+        still_lost.claim(&mut range);
+        for (name, offsets) in &range.runs {
+            let queue = engine.queues.find_or_create(&name.0, name.1);
+            restore::adopt_restored(&engine.queues, &queue, offsets);
+            has_restored = true;
+        }
+    }
+    has_restored
 }
 
 /// Returns the ranges of the log without a segment that were abandoned.

@@ -29,10 +29,13 @@ use crate::engine::background::{Next, Workers};
 use crate::engine::bridges::bridged_end;
 use crate::engine::deletions::load_deletions;
 use crate::engine::expirations::load_expirations;
-use crate::engine::losses::{load_losses, losses_path, offline_gaps, read_losses};
+use crate::engine::losses::{
+    follow_restored, known_losses, load_losses, losses_path, offline_gaps, read_losses,
+};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentList, SegmentLocation};
 use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
+use crate::index::checkpoint::MissingRange;
 use crate::index::consume_queue::placeholders::adopt_files;
 use crate::index::consume_queue::{forget, shorten};
 use crate::log::{Scan, StopReason, read_acknowledged};
@@ -114,6 +117,8 @@ struct Seen {
     tables_failed_ms: Option<i64>,
     /// The inode and the length of the files that change when segments are lost or restored.
     loss_files: [Option<(u64, u64)>; 2],
+    /// The lost ranges before a change of those files, until a refresh has followed it.
+    former_losses: Option<Arc<Vec<MissingRange>>>,
     /// The [`stamp`] of the registry when the directories were last listed.
     registry_file: Option<(u64, u64)>,
     /// The next records are in a bridged range, and no checkpoint after it was found yet.
@@ -135,6 +140,7 @@ impl ReadOnlyView {
             skipped_to: None,
             tables_failed_ms: None,
             loss_files: [None; 2],
+            former_losses: None,
             awaits_bridge: bridged_end(engine) > log.appended(),
             valid_ends: ValidEnds::default(),
             registry_file: stamp(engine, &registry_path(&engine.root)).ok().flatten(),
@@ -375,7 +381,15 @@ impl ReadOnlyView {
         engine.log.set_gaps_are_lost(gaps.iter().all(|gap| past_lost(&lost, gap.start) >= gap.end));
         *engine.log.segments.write() = segments.clone();
         seen.scan = Scan::new(segments, seen.scan.position());
+        let former = seen.former_losses.get_or_insert_with(|| known_losses(engine));
         load_losses(engine)?;
+        // Retention also takes ranges off the list, after it has saved the start.
+        let start = self.saved_watermarks()?.unwrap_or_default().start;
+        if follow_restored(engine, former, start) {
+            refresh_queues(engine)?;
+            load_losses(engine)?;
+        }
+        seen.former_losses = None;
         // This process may have read such records before they died with their disk.
         let mut torn = directories.registry().torn;
         for range in read_losses(engine)?.iter().filter(|range| range.is_partial()) {

@@ -168,7 +168,11 @@ pub(super) fn end_for_reader(survey: &Survey, scanned: Position) -> Position {
     if survey.snapshot.last().is_some_and(|last| scanned < last.end()) {
         return scanned;
     }
-    survey.end_of_lost(scanned).unwrap_or(scanned)
+    let start = survey.watermarks.as_ref().map_or(Position::ZERO, |saved| saved.start);
+    match survey.end_of_lost(scanned) {
+        Some(end) if survey.is_lost(&(scanned.max(start)..end)) => end,
+        _ => scanned,
+    }
 }
 
 /// Returns true if the records stop in a segment without a padding, and the last checkpoint covers

@@ -3,9 +3,10 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+use super::close_files;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::error::{Error, ErrorKind, Result};
-use crate::index::consume_queue::{ConsumeQueue, INDEX_ENTRY_BYTES, IndexEntry};
+use crate::index::consume_queue::{ConsumeQueue, INDEX_ENTRY_BYTES, IndexEntry, Queues};
 
 impl ConsumeQueue {
     /// Returns the entries that point into `segment`, and the fillers before them, with the first
@@ -94,6 +95,31 @@ impl ConsumeQueue {
         self.min_until.store(0, Ordering::Release);
         self.files.write_durably(offset, &entry.encode()).map(|()| true)
     }
+}
+
+/// In a read-only store: takes the entries up to the end of `offsets` from the files, in which the
+/// writing process has restored them. A queue that was rebuilt without these messages has fillers
+/// in memory instead, starts after them, or ends before them.
+pub(crate) fn adopt_restored(queues: &Queues, queue: &ConsumeQueue, offsets: &Range<u64>) {
+    let _opening = queues.opening.lock();
+    let mut state = queue.state.0.lock();
+    let min = queue.entry_bounds().min.get();
+    if min <= offsets.start && offsets.end <= state.first {
+        return;
+    }
+    // If the files are bad, their next use rebuilds the entries from the log.
+    close_files(queue);
+    let first = offsets.end.max(state.first);
+    let outdated = first.min(state.end()) - state.first;
+    state.entries.drain(..(outdated * INDEX_ENTRY_BYTES) as usize);
+    state.first = first;
+    queue.written.store(first, Ordering::Release);
+    if queue.max.load(Ordering::Acquire) < first {
+        queue.raise_next(first);
+        queue.set_max(first);
+    }
+    drop(state);
+    queue.lower_min(offsets.start);
 }
 
 /// Returns the offsets of the entries that have to be written with the one at `offset`.

@@ -1,0 +1,154 @@
+//! Read-only stores whose queues were rebuilt while segments were lost. No index entry shows them
+//! the lost messages, or where the log continues after them.
+
+use std::path::{Path, PathBuf};
+
+use spanlog::config::Role;
+use spanlog::internal::disk::Disk;
+use spanlog::{ErrorKind, Options, Store};
+use spanlog_tests::machine::{DIRS, Machine};
+use spanlog_tests::small_store::{ROOT, append, bare_options, check, options, survivors};
+
+use crate::active_disk::active_directory;
+use crate::known_faults::open_backup;
+
+/// They fill six segments: the first one is in `/d0`, and the last one in `/d2`.
+const MESSAGES: u32 = 80;
+
+fn table_path() -> PathBuf {
+    Path::new(ROOT).join(".spanlog/queues")
+}
+
+fn reader_options() -> Options {
+    bare_options().read_only(true)
+}
+
+/// Opens a reader that finds no offset table, and leaves the files as they were.
+fn open_rebuilding(machine: &Machine) -> Store {
+    let table = machine.mem.read(&table_path()).unwrap().unwrap();
+    machine.mem.lose(&table_path());
+    let reader = machine.open(reader_options());
+    machine.mem.write(&table_path(), &table);
+    reader
+}
+
+/// Returns a store whose first half is in the backup `/old`, and all of it in `/backup`.
+fn create(machine: &Machine, messages: u32) -> Store {
+    let store = machine.open(options());
+    append(&store, 0..messages / 2);
+    store.backup("/old").unwrap();
+    append(&store, messages / 2..messages);
+    store.backup("/backup").unwrap();
+    store
+}
+
+fn abandon(machine: &Machine, store: Store, dir: &Path) -> Store {
+    store.close().unwrap();
+    machine.mem.lose(dir);
+    let store = machine.open(bare_options().allow_offline(true));
+    store.remove_directory(dir).unwrap();
+    store
+}
+
+/// Abandons the last segment, and leaves no directory that could get another one.
+fn abandon_end(machine: &Machine, messages: u32) -> Store {
+    let store = create(machine, messages);
+    let last = active_directory(&store);
+    for other in DIRS.iter().filter(|dir| Path::new(dir) != last) {
+        store.set_role(other, Role::ReadOnly).unwrap();
+    }
+    abandon(machine, store, &last)
+}
+
+fn lost_messages(store: &Store) -> u64 {
+    store.losses().unwrap().iter().map(|loss| loss.messages).sum()
+}
+
+/// Restores in two steps, and checks that the `reader` has what the `store` has after each.
+fn check_follows_restores(store: &Store, reader: &Store) {
+    for backup in ["/old", "/backup"] {
+        store.restore(backup).unwrap();
+        reader.refresh().unwrap();
+        let found = survivors(reader);
+        assert_eq!((found.numbers, found.errors.len()), (survivors(store).numbers, 0));
+        assert_eq!(lost_messages(reader), lost_messages(store));
+    }
+    check(reader, 0..MESSAGES);
+    append(store, MESSAGES..MESSAGES + 3);
+    store.wait_indexed().unwrap();
+    reader.refresh().unwrap();
+    check(reader, 0..MESSAGES + 3);
+}
+
+#[test]
+fn a_reader_ends_where_the_writer_continues_and_its_backup_has_the_loss() {
+    for messages in [5, MESSAGES] {
+        let machine = Machine::default();
+        let store = abandon_end(&machine, messages);
+        let end = store.watermarks().unwrap().appended;
+        assert!(store.segments().unwrap().iter().all(|segment| segment.base < end));
+        let reader = open_rebuilding(&machine);
+        assert_eq!(reader.watermarks().unwrap().appended, end);
+        assert_eq!(reader.backup("/new").unwrap().end, end);
+        let losses = open_backup(&machine.mem, "/new").losses().unwrap();
+        assert_eq!(losses.last().unwrap().positions.end, end);
+    }
+}
+
+#[test]
+fn a_reader_does_not_pass_a_missing_segment_before_the_abandoned_end() {
+    let machine = Machine::default();
+    let store = abandon_end(&machine, MESSAGES);
+    let last = store.segments().unwrap().pop().unwrap();
+    store.close().unwrap();
+    machine.mem.lose(&last.path);
+    machine.mem.lose(&table_path());
+    let opened = Store::open_on(machine.disk, machine.clock, ROOT, reader_options());
+    assert_eq!(opened.unwrap_err().kind(), ErrorKind::Offline);
+}
+
+#[test]
+fn a_reader_that_has_rebuilt_its_queues_finds_restored_messages() {
+    for dir in DIRS {
+        let machine = Machine::default();
+        let store = abandon(&machine, create(&machine, MESSAGES), Path::new(dir));
+        check_follows_restores(&store, &open_rebuilding(&machine));
+    }
+}
+
+#[test]
+fn a_reader_finds_restored_messages_at_the_end_of_the_log() {
+    let machine = Machine::default();
+    let store = abandon_end(&machine, MESSAGES);
+    let reader = open_rebuilding(&machine);
+    store.set_role(DIRS[0], Role::ReadWrite).unwrap();
+    check_follows_restores(&store, &reader);
+}
+
+/// The queues then start after the first lost messages, also in the offset table.
+#[test]
+fn a_reader_finds_restored_messages_after_the_writer_has_rebuilt_the_queues() {
+    for dir in DIRS {
+        let machine = Machine::default();
+        abandon(&machine, create(&machine, MESSAGES), Path::new(dir)).close().unwrap();
+        machine.mem.lose(&table_path());
+        machine.mem.lose(&Path::new(ROOT).join("consumequeue"));
+        machine.open(bare_options()).close().unwrap();
+        let store = machine.open(bare_options());
+        check_follows_restores(&store, &machine.open(reader_options()));
+    }
+}
+
+#[test]
+fn a_reader_finds_restored_messages_in_the_log_if_the_queues_have_no_files() {
+    for dir in DIRS {
+        let machine = Machine::default();
+        let store = abandon(&machine, create(&machine, MESSAGES), Path::new(dir));
+        let reader = open_rebuilding(&machine);
+        store.restore("/backup").unwrap();
+        store.close().unwrap();
+        machine.mem.lose(&Path::new(ROOT).join("consumequeue"));
+        reader.refresh().unwrap();
+        check(&reader, 0..MESSAGES);
+    }
+}

@@ -598,6 +598,7 @@ table::operations! {
     /// - `Invalid`: `path` has another store, or a backup that this store does not continue.
     /// - `Locked`: the backup is open for writing.
     /// - `Corrupt`, `Offline`: some records cannot be read. The backup has all others.
+    /// - `Gone`: retention has overtaken the copy. Call again.
     /// - `Io`, `Full`: a file cannot be read or written.
     /// - `Closed`: the store was closed.
     #[sharing(long)]

@@ -8,7 +8,7 @@ use self::Guarantee::{
     Survival,
 };
 use super::model::{Ack, CURSOR, JOBS, KEYS, Kind, Model, Sent, State};
-use super::moved::check_moved;
+use super::moved::{check_moved, holds_all_jobs};
 use super::view::View;
 use super::world::World;
 use super::{Fault, listed, topics};
@@ -232,8 +232,7 @@ impl World {
     /// Checks that the saved cursor has all unfinished jobs before it, and no finished one.
     fn check_lag(&mut self, reader: &Store, view: &View) -> Checked {
         let cursors = reader.cursors()?;
-        self.model.are_jobs_held =
-            cursors.iter().any(|cursor| cursor.name == CURSOR && cursor.hold_bytes.is_none());
+        self.model.are_jobs_held = holds_all_jobs(self, &cursors);
         let cursor = cursors.iter().find(|cursor| cursor.name == CURSOR);
         self.model.has_unwritten_letters =
             cursor.is_some_and(|cursor| cursor.counts.dead.min(cursor.counts.delayed) > 0);

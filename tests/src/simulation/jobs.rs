@@ -135,8 +135,10 @@ fn note_offline_jobs(world: &mut World) {
 fn poll(world: &mut World, process: usize) -> Checked<bool> {
     let participant = &mut world.processes[process];
     if participant.worker.is_none() {
-        let cursor = participant.store.cursor(JOBS, CURSOR, world.cursor_options.clone())?;
-        participant.worker = Some(Worker { cursor, taken: Vec::new() });
+        let opened = participant.store.cursor(JOBS, CURSOR, world.cursor_options.clone());
+        let is_refused = opened.is_err() && world.scheduler.is_frozen(&world.root);
+        world.model.has_refused_cursor = is_refused && !world.model.are_jobs_held;
+        participant.worker = Some(Worker { cursor: opened?, taken: Vec::new() });
     }
     let now_ms = world.clock.now_ms();
     let flushed = world.owner().watermarks()?.flushed.get();

@@ -72,10 +72,12 @@ fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>>
     let disks = world.owner().disks()?;
     if disks.iter().any(|disk| disk.path == dir) {
         // The segments of a disk that has hung are rescued, even if it answers again meanwhile.
-        let has_target = disks.iter().any(|disk| disk.path != dir && disk.role == Role::ReadWrite);
+        // Likewise, a disk that has hung was no target.
+        let has_hung = |path: &Path| world.has(Fault::FrozenDisk) && world.was_delayed(path);
+        let mut writable = disks.iter().filter(|disk| disk.role == Role::ReadWrite);
+        let has_target = writable.any(|disk| !has_hung(&disk.path));
         let is_full = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full);
-        let has_hung = world.has(Fault::FrozenDisk) && world.was_delayed(dir);
-        let is_explained = is_full && !has_target && has_hung;
+        let is_explained = is_full && !has_target && has_hung(dir);
         return Ok(if is_explained { Ok(()) } else { outcome });
     }
     let after = world.owner().segments()?;
@@ -309,6 +311,7 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
         interrupt_update(world, &mut backup);
     }
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
+    let first_end = world.model.end;
     let source_disk = world.new_disk();
     source_disk.set_has_writer();
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
@@ -333,6 +336,15 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     }
     Guarantee::Backup.require("close the backup", target.close())?;
     let disk = Arc::clone(&world.backup.insert(backup).disk);
+    if let Ok(Err(error)) = &copied
+        && error.kind() == ErrorKind::Gone
+        && may_forget(world)
+        && first_end < world.model.start
+    {
+        // Retention has overtaken the reader, which cannot tell which topics were forgotten.
+        world.note(format!("  {error}"));
+        return update_backup(world, None);
+    }
     copied??;
     ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
     for (path, bytes) in finished {

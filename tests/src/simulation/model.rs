@@ -238,6 +238,8 @@ pub struct Model {
     pub brief_topics: BTreeSet<&'static str>,
     /// True if a cursor held all unfinished jobs when the store was last read.
     pub are_jobs_held: bool,
+    /// True if a frozen root has refused to create the cursor. Readers may find it for a while.
+    pub has_refused_cursor: bool,
     /// True if a dead job had no letter when the store was last read.
     pub has_unwritten_letters: bool,
     /// True if a fault may have kept the owner from saving the cursor. The next poll saves it.

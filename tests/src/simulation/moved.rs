@@ -86,6 +86,12 @@ pub fn check_moved(world: &mut World, cursor: &CursorReport) -> Checked<u64> {
     Ok(moved.len() as u64)
 }
 
+/// Returns true if the `cursors` of a reader show that the owner keeps all unfinished jobs.
+pub fn holds_all_jobs(world: &World, cursors: &[CursorReport]) -> bool {
+    let is_holding = |cursor: &CursorReport| cursor.name == CURSOR && cursor.hold_bytes.is_none();
+    cursors.iter().any(is_holding) && !world.model.has_refused_cursor
+}
+
 /// What a cursor with a hold has saved.
 #[derive(Default)]
 struct Held {
@@ -96,8 +102,7 @@ struct Held {
 impl Held {
     fn of(world: &World) -> Checked<Self> {
         let reader = open_reader(world)?;
-        let cursors = reader.cursors()?;
-        if !cursors.iter().any(|cursor| cursor.name == CURSOR && cursor.hold_bytes.is_none()) {
+        if !holds_all_jobs(world, &reader.cursors()?) {
             return Ok(Self::default());
         }
         let letters = reader.jobs(JOBS, CURSOR, JobState::Dead, usize::MAX)?;

@@ -406,6 +406,7 @@ impl World {
         self.model.durable = watermarks.flushed.get();
         self.opened_end = end;
         self.model.has_unsaved_jobs = false;
+        self.model.has_refused_cursor = false;
         self.learn_options()?;
         // Opening has made them durable.
         self.other_options.clear();

@@ -377,3 +377,66 @@ fn corrupt_files_about_backups_stop_no_store_and_allow_no_update() {
     assert_eq!(store.backup("/backup").unwrap_err().kind(), ErrorKind::Invalid);
     check(&open_backup(&disk, "/backup"), 0..6);
 }
+
+/// The queue of the message has no entry in the backup, so only the source can list it.
+#[test]
+fn a_backup_lists_the_first_message_of_a_queue_until_it_has_it() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    append(&store, 0..20);
+    trim_all(&store);
+    append(&store, 20..60);
+    let first = store.append(&Message::new("rare", 0, b"first")).unwrap();
+    let dir = active_directory(&store);
+    let mut next = 60;
+    while active_directory(&store) == dir {
+        append(&store, next..next + 1);
+        next += 1;
+    }
+    store.append(&Message::new("rare", 0, b"second")).unwrap();
+    store.close().unwrap();
+    let store = machine.open(options());
+    machine.set_unmounted(Some(&dir));
+    let disk = Arc::new(MemDisk::new());
+    let backup = open_backup(&disk, ROOT);
+    assert_eq!(copy(&store, &backup).unwrap_err().kind(), ErrorKind::Offline);
+    backup.close().unwrap();
+    let backup = open_backup(&disk, ROOT);
+    for copied in [&backup, &copy_of(&backup)] {
+        let losses = copied.losses().unwrap();
+        let loss = losses.iter().find(|loss| loss.positions.contains(&first.position)).unwrap();
+        let rare = loss.queues.iter().find(|lost| lost.topic == "rare").unwrap();
+        assert_eq!(rare.offsets, QueueOffset::ZERO..QueueOffset::new(1));
+    }
+    machine.set_unmounted(None);
+    machine.probe_after(&store, 60_000);
+    copy(&store, &backup).unwrap();
+    assert_eq!(backup.read("rare", 0, QueueOffset::ZERO, ReadLimits::new()).unwrap().len(), 2);
+    assert_eq!(backup.losses().unwrap(), []);
+}
+
+/// Fillers would take the place of records that no queue lists.
+#[test]
+fn a_backup_waits_for_offline_segments_without_messages() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    append(&store, 0..3);
+    for number in 0..20 {
+        store.set_state(&format!("key {number}"), Some(&[b'x'; 1000])).unwrap();
+    }
+    append(&store, 3..6);
+    let segments = store.segments().unwrap();
+    let ends = [segments[0].path.parent(), segments[segments.len() - 1].path.parent()];
+    let dir = DIRS.into_iter().map(Path::new).find(|dir| !ends.contains(&Some(dir))).unwrap();
+    store.close().unwrap();
+    let store = machine.open(options());
+    machine.set_unmounted(Some(dir));
+    let backup = new_store();
+    for _ in 0..2 {
+        assert_eq!(copy(&store, &backup).unwrap_err().kind(), ErrorKind::Offline);
+    }
+    machine.set_unmounted(None);
+    machine.probe_after(&store, 60_000);
+    copy(&store, &backup).unwrap();
+    assert_same_bytes(&store, &backup);
+}

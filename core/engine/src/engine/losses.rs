@@ -168,6 +168,43 @@ pub(crate) fn record_fillers(
     list.save()
 }
 
+/// Adds the messages to the lost ranges within `gaps` that precede the first entries of their
+/// queues, which do not show them. `known` has what another store knows. Saves nothing.
+pub(crate) fn record_first_messages(
+    engine: &Engine,
+    gaps: &[Range<Position>],
+    known: Vec<MissingRange>,
+) -> Result<()> {
+    let mut list = LossList::lock(engine);
+    let mut ranges = list.ranges(&lost_gaps(engine))?.to_vec();
+    let mut claimed = OffsetSet::default();
+    for mut range in ranges.clone() {
+        claimed.claim(&mut range);
+    }
+    for mut other in known {
+        let Some(start) = first_shared(gaps, &other.positions) else { continue };
+        let found = ranges.iter_mut().find(|range| range.positions.contains(&start));
+        let Some(range) = found else { continue };
+        claimed.claim(&mut other);
+        for (name, offsets) in other.runs {
+            let queue = engine.queues.find(&name.0, name.1);
+            if queue.map_or(Ok(true), |queue| queue.has_none_before(offsets.end))? {
+                range.runs.push((name, offsets));
+            }
+        }
+        range.runs.sort_by_key(|(name, offsets)| (Arc::clone(name), offsets.start));
+    }
+    list.known.ranges = Some(Arc::new(ranges));
+    engine.losses.count_change();
+    Ok(())
+}
+
+/// Returns the first position of `range` that is in one of the ordered `gaps`.
+fn first_shared(gaps: &[Range<Position>], range: &Range<Position>) -> Option<Position> {
+    let gap = gaps.get(gaps.partition_point(|gap| gap.end <= range.start))?;
+    (gap.start < range.end).then(|| gap.start.max(range.start))
+}
+
 /// Durably adds a range that fillers are about to overwrite to the file of a closed store. Any
 /// later opening lists its messages as lost.
 pub fn announce_fillers(disk: &dyn Disk, root: &Path, positions: Range<Position>) -> Result<()> {

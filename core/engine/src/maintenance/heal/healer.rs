@@ -343,9 +343,12 @@ impl Healer<'_> {
     }
 
     /// Once no message is lost, creates the segments that had none: followers and RocketMQ need a
-    /// log without gaps.
+    /// log without gaps. A backup waits for the records of its source instead.
     fn close_empty_gaps(&mut self) -> Result<()> {
         let engine = self.engine;
+        if engine.log.lineage.is_backup() {
+            return Ok(());
+        }
         let losses = report_losses(engine)?;
         if self.failure.is_some() || losses.iter().any(|loss| loss.messages > 0) {
             return Ok(());

@@ -354,7 +354,7 @@ fn has_died_twice(world: &World, error: &Error) -> Checked<bool> {
     let losses = world.owner().losses()?;
     let mut first = losses.iter().filter(|loss| loss.positions.contains(&last.base));
     let has_left_records = first.any(|loss| loss.positions.end < last.base + last.len_bytes);
-    Ok(is_dead && has_left_records)
+    Ok(error.kind() == ErrorKind::Io && is_dead && has_left_records)
 }
 
 fn read(world: &mut World) -> Checked {

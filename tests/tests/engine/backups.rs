@@ -381,11 +381,27 @@ fn corrupt_files_about_backups_stop_no_store_and_allow_no_update() {
 /// The queue of the message has no entry in the backup, so only the source can list it.
 #[test]
 fn a_backup_lists_the_first_message_of_a_queue_until_it_has_it() {
+    check_first_message_is_listed(&Arc::new(MemDisk::new()), &Machine::default());
+}
+
+/// Its own queues would count the message for that gap.
+#[test]
+fn a_backup_lists_the_first_message_of_a_queue_after_an_expired_gap() {
     let machine = Machine::default();
     let store = machine.open(options());
-    append(&store, 0..20);
+    store.append(&Message::new("early", 0, b"")).unwrap();
+    let disk = Arc::new(MemDisk::new());
+    copy(&store, &open_backup(&disk, ROOT)).unwrap();
+    store.close().unwrap();
+    check_first_message_is_listed(&disk, &machine);
+}
+
+/// Updates the backup on `disk` while the first message of a queue is offline, and afterwards.
+fn check_first_message_is_listed(disk: &Arc<MemDisk>, machine: &Machine) {
+    let store = machine.open(options());
+    append(&store, 0..45);
     trim_all(&store);
-    append(&store, 20..60);
+    append(&store, 45..60);
     let first = store.append(&Message::new("rare", 0, b"first")).unwrap();
     let dir = active_directory(&store);
     let mut next = 60;
@@ -397,11 +413,10 @@ fn a_backup_lists_the_first_message_of_a_queue_until_it_has_it() {
     store.close().unwrap();
     let store = machine.open(options());
     machine.set_unmounted(Some(&dir));
-    let disk = Arc::new(MemDisk::new());
-    let backup = open_backup(&disk, ROOT);
+    let backup = open_backup(disk, ROOT);
     assert_eq!(copy(&store, &backup).unwrap_err().kind(), ErrorKind::Offline);
     backup.close().unwrap();
-    let backup = open_backup(&disk, ROOT);
+    let backup = open_backup(disk, ROOT);
     for copied in [&backup, &copy_of(&backup)] {
         let losses = copied.losses().unwrap();
         let loss = losses.iter().find(|loss| loss.positions.contains(&first.position)).unwrap();

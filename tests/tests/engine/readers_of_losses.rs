@@ -152,3 +152,19 @@ fn a_reader_finds_restored_messages_in_the_log_if_the_queues_have_no_files() {
         check(&reader, 0..MESSAGES);
     }
 }
+
+/// The restore has added the segments, and has not taken them off the list.
+#[test]
+fn a_reader_finds_the_messages_of_an_interrupted_restore_once_the_store_is_reopened() {
+    let machine = Machine::default();
+    let store = abandon(&machine, create(&machine, MESSAGES), Path::new(DIRS[1]));
+    let reader = open_rebuilding(&machine);
+    let path = Path::new(ROOT).join(".spanlog/losses");
+    let list = machine.mem.read(&path).unwrap().unwrap();
+    store.restore("/backup").unwrap();
+    store.close().unwrap();
+    machine.mem.write(&path, &list);
+    let _store = machine.open(bare_options());
+    reader.refresh().unwrap();
+    check(&reader, 0..MESSAGES);
+}

@@ -25,6 +25,14 @@ use crate::log::{LogState, end_incomplete_segment, renew_placeholder};
 pub(crate) struct OffsetSet(BTreeMap<QueueName, BTreeMap<u64, u64>>);
 
 impl OffsetSet {
+    fn of(ranges: &[MissingRange]) -> Self {
+        let mut set = Self::default();
+        for range in ranges {
+            set.claim(&mut range.clone());
+        }
+        set
+    }
+
     /// Adds the offsets of `range`, and removes those from it that the set had before.
     pub(crate) fn claim(&mut self, range: &mut MissingRange) {
         for (name, offsets) in std::mem::take(&mut range.runs) {
@@ -145,15 +153,7 @@ pub(crate) fn record_fillers(
 ) -> Result<()> {
     let mut list = LossList::lock(engine);
     let mut ranges = list.ranges(&lost_gaps(engine))?.to_vec();
-    let mut claimed = OffsetSet::default();
-    for mut range in known.clone() {
-        claimed.claim(&mut range);
-    }
-    let expired = engine.directories.registry().expired_positions();
-    ranges.retain_mut(|range| {
-        let is_expired = without(std::slice::from_ref(&range.positions), &expired).is_empty();
-        !is_expired || range.keep_after(|range| claimed.claim(range))
-    });
+    take_from_expired(engine, &mut ranges, &known);
     let mut described = describe(engine, filled)?;
     for (range, known) in described.iter_mut().zip(known) {
         // A queue does not show what is missing before its first entry.
@@ -168,35 +168,50 @@ pub(crate) fn record_fillers(
     list.save()
 }
 
-/// Adds the messages to the lost ranges within `gaps` that precede the first entries of their
-/// queues, which do not show them. `known` has what another store knows. Saves nothing.
-pub(crate) fn record_first_messages(
+/// Adds the messages to the lost ranges within `gaps` that only another store has `known` there: a
+/// queue does not show what is missing before its first entry. Saves nothing.
+pub(crate) fn adopt_losses(
     engine: &Engine,
     gaps: &[Range<Position>],
-    known: Vec<MissingRange>,
+    mut known: Vec<MissingRange>,
 ) -> Result<()> {
+    known.retain(|range| first_shared(gaps, &range.positions).is_some());
     let mut list = LossList::lock(engine);
     let mut ranges = list.ranges(&lost_gaps(engine))?.to_vec();
-    let mut claimed = OffsetSet::default();
-    for mut range in ranges.clone() {
-        claimed.claim(&mut range);
-    }
+    take_from_expired(engine, &mut ranges, &known);
+    let mut claimed = OffsetSet::of(&ranges);
     for mut other in known {
-        let Some(start) = first_shared(gaps, &other.positions) else { continue };
+        let start = first_shared(gaps, &other.positions).expect("the others were removed");
         let found = ranges.iter_mut().find(|range| range.positions.contains(&start));
         let Some(range) = found else { continue };
         claimed.claim(&mut other);
         for (name, offsets) in other.runs {
-            let queue = engine.queues.find(&name.0, name.1);
-            if queue.map_or(Ok(true), |queue| queue.has_none_before(offsets.end))? {
+            if !has_entry(engine, &name, &offsets)? {
                 range.runs.push((name, offsets));
             }
         }
         range.runs.sort_by_key(|(name, offsets)| (Arc::clone(name), offsets.start));
     }
     list.known.ranges = Some(Arc::new(ranges));
-    engine.losses.count_change();
     Ok(())
+}
+
+/// Removes the messages of the `known` ranges from those `ranges` that have only expired.
+fn take_from_expired(engine: &Engine, ranges: &mut Vec<MissingRange>, known: &[MissingRange]) {
+    let mut claimed = OffsetSet::of(known);
+    let expired = engine.directories.registry().expired_positions();
+    ranges.retain_mut(|range| {
+        let is_expired = without(std::slice::from_ref(&range.positions), &expired).is_empty();
+        !is_expired || range.keep_after(|range| claimed.claim(range))
+    });
+}
+
+/// Returns true if a queue has a message at one of the `offsets`.
+fn has_entry(engine: &Engine, name: &QueueName, offsets: &Range<u64>) -> Result<bool> {
+    let Some(queue) = engine.queues.find(&name.0, name.1) else { return Ok(false) };
+    let bounds = queue.entry_bounds();
+    let from = offsets.start.max(bounds.min.get());
+    Ok(queue.next_entry(from, offsets.end.min(bounds.max.get()))?.is_some())
 }
 
 /// Returns the first position of `range` that is in one of the ordered `gaps`.
@@ -237,10 +252,7 @@ fn read_described(engine: &Engine) -> Result<Vec<MissingRange>> {
 /// Adds ranges with fillers to the lost ones. A rebuilt queue cannot tell which of two ranges had a
 /// message. It counts for the first one, but both are listed, so that a restore looks in both.
 fn add_filled(ranges: &mut Vec<MissingRange>, filled: Vec<MissingRange>) {
-    let mut claimed = OffsetSet::default();
-    for mut range in ranges.clone() {
-        claimed.claim(&mut range);
-    }
+    let mut claimed = OffsetSet::of(ranges);
     let listed = joined(ranges.iter().map(|range| range.positions.clone()).collect());
     for mut range in filled {
         claimed.claim(&mut range);
@@ -269,10 +281,7 @@ pub(crate) fn known_losses(engine: &Engine) -> Arc<Vec<MissingRange>> {
 /// In a read-only store: gives the queues the messages of the `former` losses that the writing
 /// process has restored. Its log begins at `start`. Returns true if there are any.
 pub(crate) fn follow_restored(engine: &Engine, former: &[MissingRange], start: Position) -> bool {
-    let mut still_lost = OffsetSet::default();
-    for mut range in known_losses(engine).to_vec() {
-        still_lost.claim(&mut range);
-    }
+    let mut still_lost = OffsetSet::of(&known_losses(engine));
     let gaps = lost_gaps(engine);
     let mut has_restored = false;
     for mut range in former.iter().cloned() {

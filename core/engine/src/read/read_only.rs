@@ -389,7 +389,10 @@ impl ReadOnlyView {
             refresh_queues(engine)?;
             load_losses(engine)?;
         }
-        seen.former_losses = None;
+        // A later list may lack messages whose segments were not listed above.
+        if stamp(engine, &losses_path(engine))? == Some(losses) {
+            seen.former_losses = None;
+        }
         // This process may have read such records before they died with their disk.
         let mut torn = directories.registry().torn;
         for range in read_losses(engine)?.iter().filter(|range| range.is_partial()) {

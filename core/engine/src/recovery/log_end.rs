@@ -169,10 +169,10 @@ pub(super) fn end_for_reader(survey: &Survey, scanned: Position) -> Position {
         return scanned;
     }
     let start = survey.watermarks.as_ref().map_or(Position::ZERO, |saved| saved.start);
-    match survey.end_of_lost(scanned) {
-        Some(end) if survey.is_lost(&(scanned.max(start)..end)) => end,
-        _ => scanned,
-    }
+    let Some(end) = survey.end_of_lost(scanned) else { return scanned };
+    // The log would be cut within the range, and its first records be skipped once they return.
+    let is_acknowledged = survey.acknowledged.is_none_or(|limit| end <= limit);
+    if is_acknowledged && survey.is_lost(&(scanned.max(start)..end)) { end } else { scanned }
 }
 
 /// Returns true if the records stop in a segment without a padding, and the last checkpoint covers

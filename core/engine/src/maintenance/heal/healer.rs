@@ -343,10 +343,10 @@ impl Healer<'_> {
     }
 
     /// Once no message is lost, creates the segments that had none: followers and RocketMQ need a
-    /// log without gaps. A backup waits for the records of its source instead.
+    /// log without gaps. A copy waits for the records of its source instead.
     fn close_empty_gaps(&mut self) -> Result<()> {
         let engine = self.engine;
-        if engine.log.lineage.is_backup() {
+        if engine.log.lineage.is_copy() {
             return Ok(());
         }
         let losses = report_losses(engine)?;

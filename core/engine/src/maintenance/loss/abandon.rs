@@ -486,6 +486,7 @@ pub(crate) fn fill_lost_offsets(engine: &Engine) {
 
 /// Saves the losses if their file lacks a range. A repair abandons ranges only in the registry,
 /// and so does a removal that is interrupted. The file has to replace a registry that is lost.
+/// Likewise if it has a range that an interrupted restore has healed, for read-only stores.
 fn record_new_losses(engine: &Engine) -> Result<()> {
     let mut list = LossList::lock(engine);
     let saved = read_losses(engine)?;
@@ -494,8 +495,12 @@ fn record_new_losses(engine: &Engine) -> Result<()> {
     }
     let saved = saved.into_iter().filter(|range| !range.is_partial());
     let saved: Vec<_> = saved.map(|range| range.positions).collect();
-    let unsaved = without(&lost_gaps(engine), &saved);
-    if unsaved.is_empty() { Ok(()) } else { list.save() }
+    let gaps = lost_gaps(engine);
+    let unsaved = without(&gaps, &saved);
+    let has_segment =
+        |range: &Range<Position>| engine.log.snapshot().file_at(range.start).is_some();
+    let has_healed = without(&saved, &gaps).iter().any(has_segment);
+    if unsaved.is_empty() && !has_healed { Ok(()) } else { list.save() }
 }
 
 /// Makes the losses of a store that was just opened visible to readers, and logs them.

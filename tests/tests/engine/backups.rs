@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
-use spanlog::internal::disk::MemDisk;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{
     CursorOptions, Durability, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store,
@@ -430,15 +430,16 @@ fn check_first_message_is_listed(disk: &Arc<MemDisk>, machine: &Machine) {
     assert_eq!(backup.losses().unwrap(), []);
 }
 
-/// Fillers would take the place of records that no queue lists.
+/// With fillers in place of those records, it would not have the bytes of its source.
 #[test]
 fn a_backup_waits_for_offline_segments_without_messages() {
     let machine = Machine::default();
     let store = machine.open(options());
     append(&store, 0..3);
-    for number in 0..20 {
-        store.set_state(&format!("key {number}"), Some(&[b'x'; 1000])).unwrap();
+    for _ in 0..20 {
+        store.append(&Message::new("scratch", 0, &[b'x'; 1000])).unwrap();
     }
+    store.delete_topic("scratch", false).unwrap();
     append(&store, 3..6);
     let segments = store.segments().unwrap();
     let ends = [segments[0].path.parent(), segments[segments.len() - 1].path.parent()];
@@ -447,11 +448,18 @@ fn a_backup_waits_for_offline_segments_without_messages() {
     let store = machine.open(options());
     machine.set_unmounted(Some(dir));
     let backup = new_store();
-    for _ in 0..2 {
-        assert_eq!(copy(&store, &backup).unwrap_err().kind(), ErrorKind::Offline);
-    }
+    assert_eq!(copy(&store, &backup).unwrap_err().kind(), ErrorKind::Offline);
+    assert!(backup.losses().unwrap().iter().all(|loss| loss.messages == 0));
     machine.set_unmounted(None);
     machine.probe_after(&store, 60_000);
+    // The next update finds the disk, but no valid record in this segment.
+    let damaged = segments.iter().find(|segment| segment.path.starts_with(dir)).unwrap();
+    let path = &damaged.path;
+    let bytes = machine.mem.read(path).unwrap().unwrap();
+    machine.mem.corrupt(path, 0, &[0xff; 4096]).unwrap();
+    copy(&store, &backup).unwrap();
+    assert!(backup.segments().unwrap().iter().all(|segment| segment.base != damaged.base));
+    machine.mem.corrupt(path, 0, &bytes).unwrap();
     copy(&store, &backup).unwrap();
     assert_same_bytes(&store, &backup);
 }

@@ -463,3 +463,31 @@ fn a_backup_waits_for_offline_segments_without_messages() {
     copy(&store, &backup).unwrap();
     assert_same_bytes(&store, &backup);
 }
+
+/// The queues of a backup cannot tell in which of two gaps a message was.
+#[test]
+fn a_copy_of_a_backup_does_not_take_expired_messages_for_lost_ones() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    let rare = Message::new("rare", 0, b"");
+    store.append(&rare).unwrap();
+    let backup = copy_of(&store);
+    append(&store, 0..20);
+    store.append(&rare).unwrap();
+    append(&store, 20..45);
+    trim_all(&store);
+    append(&store, 45..80);
+    store.append(&rare).unwrap();
+    let segments = store.segments().unwrap();
+    let dir = segments[segments.len() - 2].path.parent();
+    store.close().unwrap();
+    let store = machine.open(options());
+    machine.set_unmounted(dir);
+    assert_eq!(copy(&store, &backup).unwrap_err().kind(), ErrorKind::Offline);
+    for copied in [&backup, &copy_of(&backup)] {
+        let losses = copied.losses().unwrap();
+        let topics: Vec<_> =
+            losses.iter().flat_map(|loss| &loss.queues).map(|lost| &lost.topic).collect();
+        assert!(!topics.is_empty() && topics.iter().all(|topic| *topic == TOPIC), "{topics:?}");
+    }
+}

@@ -168,6 +168,20 @@ pub(crate) fn record_fillers(
     list.save()
 }
 
+/// Returns the listed losses, and the other messages that the queues have in the ordered `gaps`.
+pub(crate) fn missing_in(engine: &Engine, gaps: &[Range<Position>]) -> Result<Vec<MissingRange>> {
+    let mut ranges = known_losses(engine).to_vec();
+    // The queues would count the messages of a listed range for a gap beside it.
+    let mut listed = OffsetSet::of(&ranges);
+    let deleted = Position::ZERO..engine.log.start();
+    let unlisted = without(&without(gaps, &[deleted]), &lost_gaps(engine));
+    for mut range in describe(engine, &unlisted)? {
+        listed.claim(&mut range);
+        ranges.push(range);
+    }
+    Ok(ranges)
+}
+
 /// Adds the messages to the lost ranges within `gaps` that only another store has `known` there: a
 /// queue does not show what is missing before its first entry. Saves nothing.
 pub(crate) fn adopt_losses(

@@ -13,7 +13,7 @@ use crate::engine::append::append_at;
 use crate::engine::background::Checkpointer;
 use crate::engine::damage::review_damage;
 use crate::engine::losses::{
-    LossList, adopt_losses, describe, known_losses, lost_gaps, record_fillers, without,
+    LossList, adopt_losses, describe, lost_gaps, missing_in, record_fillers, without,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, MAX_EXPECTED_GAP, MAX_GAP};
@@ -174,11 +174,7 @@ impl<'a> Mirror<'a> {
             return Ok(());
         }
         let missing = without(&gaps, &engine.directories.registry().expired_positions());
-        let deleted = Position::ZERO..self.source.log.start();
-        let mut known = describe(self.source, &without(&missing, &[deleted]))?;
-        // The queues of a source that is a backup do not show these messages either.
-        known.extend(known_losses(self.source).iter().cloned());
-        adopt_losses(engine, &missing, known)?;
+        adopt_losses(engine, &missing, missing_in(self.source, &missing)?)?;
         let filled = without(&omitted, &gaps);
         record_fillers(engine, &filled, describe(self.source, &filled)?)?;
         if !gaps.is_empty() && engine.log.gaps_are_lost() && self.source.log.lineage.is_backup() {
@@ -222,5 +218,9 @@ impl Source for Mirror<'_> {
             return Source::read(self.source, positions);
         }
         self.source.log.raw().read(positions)
+    }
+
+    fn is_original(&self) -> bool {
+        true
     }
 }

@@ -118,7 +118,7 @@ struct Seen {
     /// The inode and the length of the files that change when segments are lost or restored.
     loss_files: [Option<(u64, u64)>; 2],
     /// The lost ranges before a change of those files, until a refresh has followed it.
-    former_losses: Option<Arc<Vec<MissingRange>>>,
+    former_losses: Vec<MissingRange>,
     /// The [`stamp`] of the registry when the directories were last listed.
     registry_file: Option<(u64, u64)>,
     /// The next records are in a bridged range, and no checkpoint after it was found yet.
@@ -140,7 +140,7 @@ impl ReadOnlyView {
             skipped_to: None,
             tables_failed_ms: None,
             loss_files: [None; 2],
-            former_losses: None,
+            former_losses: Vec::new(),
             awaits_bridge: bridged_end(engine) > log.appended(),
             valid_ends: ValidEnds::default(),
             registry_file: stamp(engine, &registry_path(&engine.root)).ok().flatten(),
@@ -381,7 +381,10 @@ impl ReadOnlyView {
         engine.log.set_gaps_are_lost(gaps.iter().all(|gap| past_lost(&lost, gap.start) >= gap.end));
         *engine.log.segments.write() = segments.clone();
         seen.scan = Scan::new(segments, seen.scan.position());
-        let former = seen.former_losses.get_or_insert_with(|| known_losses(engine));
+        let former = &mut seen.former_losses;
+        former.extend_from_slice(&known_losses(engine));
+        former.sort_by_key(|range| (range.positions.start, range.positions.end));
+        former.dedup();
         load_losses(engine)?;
         // Retention also takes ranges off the list, after it has saved the start.
         let start = self.saved_watermarks()?.unwrap_or_default().start;
@@ -391,7 +394,7 @@ impl ReadOnlyView {
         }
         // A later list may lack messages whose segments were not listed above.
         if stamp(engine, &losses_path(engine))? == Some(losses) {
-            seen.former_losses = None;
+            seen.former_losses.clear();
         }
         // This process may have read such records before they died with their disk.
         let mut torn = directories.registry().torn;

@@ -343,10 +343,10 @@ impl Healer<'_> {
     }
 
     /// Once no message is lost, creates the segments that had none: followers and RocketMQ need a
-    /// log without gaps. A copy waits for the records of its source instead.
+    /// log without gaps. The update of a backup waits for their records instead.
     fn close_empty_gaps(&mut self) -> Result<()> {
         let engine = self.engine;
-        if engine.log.lineage.is_copy() {
+        if self.given.iter().any(Supplier::is_original) {
             return Ok(());
         }
         let losses = report_losses(engine)?;

@@ -39,6 +39,10 @@ impl<'a> Supplier<'a> {
     pub(super) fn is_foreign(&self) -> bool {
         self.is_foreign.get()
     }
+
+    pub(super) fn is_original(&self) -> bool {
+        self.source.is_original()
+    }
 }
 
 /// Whether the messages of a part were given up.

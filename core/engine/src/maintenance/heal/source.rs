@@ -33,6 +33,11 @@ pub trait Source {
         false
     }
 
+    /// Returns true if the log copies this one, and has to wait for what it cannot supply yet.
+    fn is_original(&self) -> bool {
+        false
+    }
+
     /// Returns true if [`Source::read`] has returned zeros for a bad sector at `positions`.
     fn is_unreadable(&self, _positions: &Range<Position>) -> bool {
         false

@@ -16,6 +16,7 @@ use crate::directory::retention::Directory;
 use crate::directory::{Abandoned, Leaving, without_segments};
 use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
+use crate::engine::backfill::is_backfilling;
 use crate::engine::background::Checkpointer;
 use crate::engine::bridges::{try_close_bridges, unsealed_file};
 use crate::engine::ceilings::{MAX_MISSING_SEGMENTS, read_ceilings};
@@ -499,7 +500,8 @@ fn record_new_losses(engine: &Engine) -> Result<()> {
     let unsaved = without(&gaps, &saved);
     let has_segment =
         |range: &Range<Position>| engine.log.snapshot().file_at(range.start).is_some();
-    let has_healed = without(&saved, &gaps).iter().any(has_segment);
+    // During a backfill, the queues cannot tell what is left of such a range.
+    let has_healed = !is_backfilling(engine) && without(&saved, &gaps).iter().any(has_segment);
     if unsaved.is_empty() && !has_healed { Ok(()) } else { list.save() }
 }
 

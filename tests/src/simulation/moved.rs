@@ -156,6 +156,11 @@ fn is_same(one: &JobReport, other: &JobReport) -> bool {
         && (&one.id, &one.keys, one.store_ms) == (&other.id, &other.keys, other.store_ms)
 }
 
+/// Returns true if a poll may have passed an unfinished job because it was unreadable.
+pub fn has_passed_jobs(world: &World) -> bool {
+    world.model.messages.iter().any(|sent| sent.may_be_passed && sent.ack < Ack::Saved)
+}
+
 /// Checks that a store that refuses appends is not full because of a few jobs.
 pub fn check_few_jobs_keep_nothing(world: &World) -> Checked {
     let plan = world.owner().plan_clean(false)?;
@@ -166,7 +171,7 @@ pub fn check_few_jobs_keep_nothing(world: &World) -> Checked {
         return Ok(());
     }
     // Nor is one that was passed, until the next poll finds it readable.
-    if world.model.messages.iter().any(|sent| sent.may_be_passed && sent.ack < Ack::Saved) {
+    if has_passed_jobs(world) {
         return Ok(());
     }
     let held = Held::of(world)?;

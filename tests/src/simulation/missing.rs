@@ -13,6 +13,7 @@ use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, St
 use super::Guarantee::{FailingDisk, Offsets, State, Survival};
 use super::guarantees::{Checked, ensure};
 use super::maintenance::verify;
+use super::model::Sent;
 use super::view::read_state;
 use super::world::World;
 use crate::fault_disk::{Conditions, FaultDisk};
@@ -80,6 +81,10 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     let found = FailingDisk.require("read with the disk again", messages(&store))?;
     let start = store.watermarks()?.start;
     for (name, position) in expected.iter().filter(|(_, position)| start <= **position) {
+        let first = store.bounds(&name.0, name.1)?.unwrap_or_default().min;
+        if name.2 < first && may_be_hidden(world, &name.0, *position) {
+            continue;
+        }
         ensure!(Survival, found.get(name) == Some(position), "{name:?} has not returned");
     }
     store.close()?;
@@ -88,6 +93,14 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     let found = found?;
     ensure!(Survival, found.is_sound() || !expected?.is_sound(), "{:?}", found.findings());
     Ok(())
+}
+
+/// Returns true if the retention of its topic may have hidden a message. The model does not know
+/// the jobs that were sent back.
+fn may_be_hidden(world: &World, topic: &str, position: Position) -> bool {
+    let is_there = |sent: &&Sent| sent.place(0).is_some_and(|at| at.position == position.get());
+    let sent = world.model.messages.iter().find(is_there);
+    world.model.brief_topics.contains(topic) && sent.is_none_or(|sent| sent.may_be_hidden)
 }
 
 /// Returns true if the log has continued after records that it has not seen yet.

@@ -447,3 +447,19 @@ fn a_moved_segment_that_is_half_indexed_does_not_expire_early() {
     store.clean(None).unwrap();
     check(&store, 0..6);
 }
+
+#[test]
+fn a_move_ends_if_its_directory_becomes_retiring() {
+    let limits = Limits { step_bytes: 4096, ..Limits::DEFAULT };
+    let machine = Machine::with_limits(limits);
+    let store = machine.open(options().segment_size(16 << 10).move_rate(0));
+    append(&store, 0..COUNT);
+    store.flush().unwrap();
+    let before = names(machine.mem.as_ref(), DIRS[0]);
+    store.set_role(DIRS[0], Role::Draining).unwrap();
+    store.run(Task::Move).unwrap();
+    assert!(store.moves().unwrap().current.is_some());
+    store.set_role(DIRS[0], Role::Retiring).unwrap();
+    run_moves(&store);
+    assert_eq!(names(machine.mem.as_ref(), DIRS[0]), before);
+}

@@ -525,7 +525,7 @@ impl Mover {
         let directories = self.engine.directories.registry().directories;
         let from = directories.iter().find(|directory| directory.path == planned.from)?;
         let to = directories.iter().find(|directory| directory.path == planned.to)?;
-        if from.role == Role::ReadOnly || !to.is_writer() {
+        if matches!(from.role, Role::ReadOnly | Role::Retiring) || !to.is_writer() {
             return None;
         }
         let snapshot = self.engine.log.snapshot();

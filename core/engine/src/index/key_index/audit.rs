@@ -15,12 +15,14 @@ const CHUNK_ITEMS: u32 = 1 << 15;
 
 /// Checks that the index has the `keys`, which are the positions and hashes of the records in
 /// `range`. Also checks the chains of each file that begins there. `start` returns the start of
-/// the log. Returns the damage, if there is any.
+/// the log. `before_writing` is called before slots are written with a lock that lookups need.
+/// Returns the damage, if there is any.
 pub(crate) fn audit_keys(
     index: &KeyIndex,
     range: &Range<Position>,
     keys: &[(Position, u32)],
     start: impl Fn() -> Position,
+    before_writing: impl Fn(),
 ) -> Result<Option<Error>> {
     let adding = index.active.lock();
     let files = index.files();
@@ -37,7 +39,7 @@ pub(crate) fn audit_keys(
         }
         let outcome = Audit::new(file, summary).and_then(|audit| {
             if range.contains(&summary.begin.max(start())) {
-                audit.check_chains()?;
+                audit.check_chains(&before_writing)?;
             }
             audit.collect(range, &mut found)
         });
@@ -110,7 +112,7 @@ impl<'a> Audit<'a> {
     }
 
     /// Fails unless each entry can be reached from its slot.
-    fn check_chains(&self) -> Result<()> {
+    fn check_chains(&self, before_writing: &dyn Fn()) -> Result<()> {
         let shape = self.file.shape;
         let mut newest = vec![0; shape.slots as usize];
         self.visit(1..self.summary.count, |entry| {
@@ -120,6 +122,7 @@ impl<'a> Audit<'a> {
             }
             Ok(())
         })?;
+        before_writing();
         self.file.write_slots()?;
         for first in (0..shape.slots).step_by(CHUNK_ITEMS as usize) {
             let end = shape.slots.min(first + CHUNK_ITEMS);

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::base::offsets::Position;
+use crate::directory::BoundedRoot;
 use crate::disk::{PAGE_BYTES, is_device_error};
 use crate::engine::Engine;
 use crate::engine::damage::is_bad_sector_of_index;
@@ -23,7 +24,7 @@ pub(super) struct Piece {
 }
 
 impl Piece {
-    /// Reads the first records of `range`, and shows them to `visit`. Writes nothing.
+    /// Reads the first records of `range`, and shows them to `visit`. Repairs nothing.
     pub(super) fn read(
         engine: &Engine,
         range: &Range<Position>,
@@ -54,7 +55,9 @@ impl Piece {
         for name in unreadable {
             engine.log.damage.suspect_entry(name);
         }
-        let audit = || audit_keys(&engine.keys, &(range.start..end), &keys, || engine.log.start());
+        let start = || engine.log.start();
+        let wait_for_root = || BoundedRoot::wait_for_thaw(&engine.directories);
+        let audit = || audit_keys(&engine.keys, &(range.start..end), &keys, start, wait_for_root);
         // A rebuild reads the whole log, which an error that passes does not justify.
         if audit()?.is_some()
             && let Some(damage) = audit()?

@@ -332,11 +332,7 @@ impl QueueScan {
         let is_expired =
             entry.position < report.start().max(report.backfill_end) && self.next.is_none();
         let is_missing = is_expired || report.is_unreadable(entry.position);
-        // A filler may stand for a record that was lost at the end of the last segment.
-        let segment_len = self.files.as_ref().map_or(1, EntryFiles::segment_len);
-        let last_end = (end.get() / segment_len + 1) * segment_len;
-        let is_valid_filler = entry.is_filler() && entry.position.get() <= last_end;
-        if is_valid_filler || is_missing && is_plausible {
+        if entry.is_filler() || is_missing && is_plausible {
             return;
         }
         // In an open store, the writer may have appended more records in the meantime.

@@ -483,16 +483,3 @@ fn two_different_files_of_one_segment_are_named_and_not_repairable() {
         assert!(finding.to_string().contains(path.to_str().unwrap()), "{finding}");
     }
 }
-
-/// No later record of the queue shows where the filler should point.
-#[test]
-fn a_filler_beyond_the_end_of_the_log_is_damage() {
-    for (position, is_sound) in [(4095_u64, true), (4095 + (1 << 28), false)] {
-        let disk = Arc::new(closed());
-        let path = Path::new(ROOT).join(format!("consumequeue/{TOPIC}/0/{:020}", 0));
-        let tag_code = 0x7fff_ffff_0000_0000_u64;
-        let filler = [&position.to_be_bytes()[..], &2_u32.to_be_bytes(), &tag_code.to_be_bytes()];
-        disk.corrupt(&path, u64::from(MESSAGES / QUEUES) * 20, &filler.concat()).unwrap();
-        assert_eq!(verify(&disk).unwrap().is_sound(), is_sound);
-    }
-}

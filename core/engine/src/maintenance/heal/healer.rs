@@ -343,10 +343,10 @@ impl Healer<'_> {
     }
 
     /// Once no message is lost, creates the segments that had none: followers and RocketMQ need a
-    /// log without gaps. The update of a backup waits for their records instead.
+    /// log without gaps. A backup, or a copy that is being updated, waits for their records.
     fn close_empty_gaps(&mut self) -> Result<()> {
         let engine = self.engine;
-        if self.given.iter().any(Supplier::is_original) {
+        if engine.log.lineage.is_backup() || self.given.iter().any(Supplier::is_original) {
             return Ok(());
         }
         let losses = report_losses(engine)?;

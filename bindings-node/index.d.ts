@@ -994,7 +994,8 @@ export class Store {
    * @throws `SPANLOG_INVALID` if the store was opened read-only, has no such directory or no other
    * one, or the directory still contains segments: drain it first. If it may have the only file of
    * an offline segment, the missing directories have to return or be removed first.
-   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
+   * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_OFFLINE` if the change or a readable segment
+   * cannot be saved.
    */
   removeDirectory(path: string | URL): Promise<void>;
   /**

@@ -507,7 +507,7 @@ impl Store {
     ///     InvalidError: The store was opened read-only, has no such directory or no other one, or
     ///         the directory still contains segments: drain it first. If it may have the only file
     ///         of an offline segment, the missing directories have to return or be removed first.
-    ///     StorageError, FullError: The change cannot be saved.
+    ///     StorageError, FullError, OfflineError: The change or a readable segment cannot be saved.
     ///     ClosedError: The store was closed.
     fn remove_directory(
         &self,

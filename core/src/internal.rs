@@ -2,6 +2,7 @@
 //! Any release may change it.
 
 pub use spanlog_engine::base::bytes;
+pub use spanlog_engine::base::crc::checksum;
 pub use spanlog_engine::directory::SavedWatermarks;
 pub use spanlog_engine::directory::{retention, with_reserve};
 pub use spanlog_engine::disk::{

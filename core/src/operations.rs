@@ -554,7 +554,7 @@ table::operations! {
     /// - `Invalid`: the store was opened read-only, has no such directory or no other one, or the
     ///   directory still contains segments: drain it first. If it may have the only file of an
     ///   offline segment, the missing directories have to return or be removed first.
-    /// - `Io`, `Full`: the change cannot be saved.
+    /// - `Io`, `Full`, `Offline`: the change or a readable segment cannot be saved.
     /// - `Closed`: the store was closed.
     #[sharing(long, affects_thresholds, once)]
     #[bindings(blocking)]

@@ -422,7 +422,8 @@ pub extern "C" fn spanlog_store_set_role(
 /// - SPANLOG_STATUS_INVALID: the store was opened read-only, has no such directory or no other one,
 ///   or the directory still contains segments: drain it first. If it may have the only file of an
 ///   offline segment, the missing directories have to return or be removed first.
-/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved.
+/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_OFFLINE: the change or a readable
+///   segment cannot be saved.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_remove_directory(
     store: *mut spanlog_store,

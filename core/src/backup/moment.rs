@@ -61,10 +61,11 @@ impl Moment {
             deletions.retain(|name, end| current.get(name).is_some_and(|now| *end <= *now));
             Ok((queue_ends(store)?, origins(store), log.visible().end()))
         };
-        let (mut queue_ends, origins, visible) = match &store.view {
-            Some(view) => view.between_refreshes(read_ends)?,
-            None => store.cursors.without_forgetting(read_ends)?,
+        let (ends, may_lack_topics) = match &store.view {
+            Some(view) => view.between_refreshes(read_ends),
+            None => (store.cursors.without_forgetting(read_ends), false),
         };
+        let (mut queue_ends, origins, visible) = ends?;
         let changed_at = journal.as_ref().map_or(Position::ZERO, Content::position);
         let durable = log.flushed().max(least).max(changed_at);
         let wanted = if leaves_flushing { durable.min(visible) } else { visible };
@@ -77,7 +78,7 @@ impl Moment {
             journal = Err(lost_by_flush(log, end..wanted));
         }
         let has_forgotten = store.journal.read(forgotten_ms).is_ok_and(|time| time.is_some());
-        if has_forgotten && store.view.as_ref().is_some_and(|view| view.may_lack_topics()) {
+        if has_forgotten && may_lack_topics {
             let text = "the source has fallen behind its retention: repeat the copy";
             return Err(Error::new(ErrorKind::Gone, text).at(engine.root()));
         }

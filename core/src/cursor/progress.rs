@@ -274,6 +274,17 @@ impl Progress {
         self.moved.copied_from(min.max(self.next))
     }
 
+    /// Returns the messages that were skipped because they could not be read, and have copies.
+    #[must_use]
+    pub fn moved_lost(&self) -> Vec<Piece> {
+        let mut pieces = Vec::new();
+        for offsets in &self.lost.offsets {
+            pieces.extend(self.moved.pieces(offsets.clone(), &|at| at..u64::MAX));
+        }
+        pieces.retain(|piece| piece.copy.is_some());
+        pieces
+    }
+
     /// Counts the messages at these offsets. Requires: they are unfinished.
     pub fn add_counts(&self, counts: &mut JobCounts, offsets: Range<u64>) {
         counts.ready += offsets.end.saturating_sub(offsets.start.max(self.next));

@@ -138,6 +138,7 @@ impl Cursors {
                     .messages;
                 let skipped = &progress.lost.offsets;
                 count += SkippedSums::default().sum(&self.engine, &queue, skipped)?.messages;
+                count += sum_of_only_copied(&self.engine, &queue, &progress.moved_lost())?.messages;
                 progress.skip(new);
                 if progress.has_lost() {
                     progress.lost = Skipped { is_changed: true, ..Skipped::default() };

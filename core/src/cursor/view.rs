@@ -4,6 +4,7 @@
 //! the parked messages through a queue to the dead letters, so they are counted in this order.
 
 use std::collections::BTreeMap;
+use std::iter;
 use std::ops::Range;
 
 use spanlog_engine::Engine;
@@ -59,6 +60,8 @@ struct Excerpt {
     /// Those of them that have copies.
     moved_sample: Vec<Piece>,
     lost: Vec<Range<u64>>,
+    /// See [`Progress::moved_lost`].
+    moved_lost: Vec<Piece>,
     /// The unfinished messages of which only copies are left, apart from the dead ones.
     moved: Vec<Piece>,
     /// Their states, including the dead ones.
@@ -100,6 +103,7 @@ impl Excerpt {
             sample,
             moved_sample,
             lost: progress.lost.offsets.clone(),
+            moved_lost: progress.moved_lost(),
         }
     }
 
@@ -236,6 +240,8 @@ impl CursorView<'_> {
             }
             self.omit_lost(&mut excerpt, queue)?;
             let restored = self.skipped.lock().sum(self.engine, queue, &excerpt.lost)?;
+            let restored =
+                restored.plus(sum_of_only_copied(self.engine, queue, &excerpt.moved_lost)?);
             let copied = sum_of_only_copied(self.engine, queue, &excerpt.ahead)?;
             let waiting =
                 tally.undelivered(self.engine, queue, excerpt.next)?.plus(restored).plus(copied);
@@ -424,8 +430,8 @@ impl CursorView<'_> {
     }
 
     fn list_queue(&self, id: u32, state: JobState, max: usize) -> Result<Vec<JobReport>> {
-        let (pending, next) = self.with_progress(id, |progress, now_ms| {
-            (progress.in_state(state, now_ms, max), progress.next())
+        let (pending, skipped, next) = self.with_progress(id, |progress, now_ms| {
+            (progress.in_state(state, now_ms, max), progress.lost.offsets.clone(), progress.next())
         });
         let time = self.state.lock().time;
         let mut jobs = Vec::new();
@@ -451,7 +457,10 @@ impl CursorView<'_> {
             jobs.push(job);
         }
         if state == JobState::Ready {
-            jobs.extend(self.read_jobs(id, state, next..u64::MAX, max - jobs.len())?);
+            // The next poll returns to those that it has skipped, if they can be read again.
+            for offsets in skipped.into_iter().chain(iter::once(next..u64::MAX)) {
+                jobs.extend(self.read_jobs(id, state, offsets, max - jobs.len())?);
+            }
         }
         Ok(jobs)
     }

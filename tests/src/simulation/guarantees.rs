@@ -253,8 +253,7 @@ impl World {
         let attempts = self.cursor_options.max_attempts.unwrap_or(u32::MAX);
         let spent = open().filter(|job| job.attempts >= attempts).count() as u64;
         let least = open().count() as u64 - spent.min(unwritten) + moved;
-        // A parked job is delivered again if the record that ended it was lost.
-        let most = jobs().filter(|job| job.ack < Ack::Saved || job.is_abandoned).count();
+        let most = jobs().filter(|job| job.ack < Ack::Saved).count();
         let most = (most + view.redriven.len()) as u64 + moved;
         let lag = cursor.lag.messages;
         let is_right = (least..=most).contains(&lag);

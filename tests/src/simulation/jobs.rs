@@ -131,14 +131,21 @@ fn note_offline_jobs(world: &mut World) {
     }
 }
 
+fn open_cursor(world: &mut World, process: usize) -> Checked<Cursor> {
+    let opened = world.processes[process].store.cursor(JOBS, CURSOR, world.cursor_options.clone());
+    if opened.is_ok() {
+        world.model.has_refused_cursor = false;
+    } else if world.scheduler.is_frozen(&world.root) {
+        world.model.has_refused_cursor = world.owner().cursors().is_ok_and(|all| all.is_empty());
+    }
+    Ok(opened?)
+}
+
 /// Takes jobs. Returns false if the poll had nothing to report.
 fn poll(world: &mut World, process: usize) -> Checked<bool> {
-    let participant = &mut world.processes[process];
-    if participant.worker.is_none() {
-        let opened = participant.store.cursor(JOBS, CURSOR, world.cursor_options.clone());
-        let is_refused = opened.is_err() && world.scheduler.is_frozen(&world.root);
-        world.model.has_refused_cursor = is_refused && !world.model.are_jobs_held;
-        participant.worker = Some(Worker { cursor: opened?, taken: Vec::new() });
+    if world.processes[process].worker.is_none() {
+        let cursor = open_cursor(world, process)?;
+        world.processes[process].worker = Some(Worker { cursor, taken: Vec::new() });
     }
     let now_ms = world.clock.now_ms();
     let flushed = world.owner().watermarks()?.flushed.get();

@@ -19,6 +19,7 @@ use super::overlap::Other;
 use super::view::{LIMITS, View};
 use super::world::World;
 use super::{healing, operations, overlap};
+use crate::fault_disk::Conditions;
 use crate::small_store::files;
 
 /// A cursor that exists only during the operation.
@@ -133,9 +134,14 @@ fn abandon(world: &mut World) -> Checked {
 fn restore(world: &mut World, starts: &Starts) -> Checked {
     healing::crash_in_restores(world, &|_| {})?;
     let store = world.owner().clone();
+    let reader = open_rebuilding_reader(world)?;
     let other: Option<Other<'_>> = if world.rng.bool() { Some(&mut append_and_run) } else { None };
     let work = || store.restore(BACKUP_ROOT);
     let restored = overlap::interrupting(world, Path::new(BACKUP_ROOT), other, work)??;
+    reader.refresh()?;
+    let expected = readable(world, &store)?;
+    let found = readable(world, &reader)?;
+    ensure!(Backup, expected.is_subset(&found), "a reader has only {found:?} of {expected:?}");
     // The caller checks that every message is back.
     let is_deleted =
         |loss: &Loss| loss.messages > 0 && loss.queues.iter().all(|row| were_deleted(starts, row));
@@ -147,6 +153,17 @@ fn restore(world: &mut World, starts: &Starts) -> Checked {
     let is_complete = restored.missing.is_empty();
     ensure!(Backup, is_complete, "a complete backup results in {restored:?}");
     Ok(())
+}
+
+/// Opens a read-only store that cannot read the offset table. Its queues lack the lost messages.
+fn open_rebuilding_reader(world: &World) -> Checked<Store> {
+    let disk = world.healthy_disk();
+    let bad_sector = Some((world.root.join(".spanlog/queues"), 0));
+    disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+    let options = world.options.clone().read_only(true).shared(false).max_maps(1024);
+    let reader = world.open_on(&disk, options)?;
+    disk.set_conditions(Conditions::default());
+    Ok(reader)
 }
 
 /// Returns true if retention has deleted the messages at all offsets of `row`.

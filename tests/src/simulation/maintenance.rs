@@ -68,14 +68,11 @@ fn remove_directory(world: &mut World, dir: &Path) -> Checked<Result<(), Error>>
     }
     let before = world.owner().segments()?;
     let earlier = lost_parts(world)?;
-    let mut answering = world.dirs.clone();
-    answering.retain(|path| path != dir && !world.scheduler.is_frozen(path));
     let outcome = world.any_store().remove_directory(dir);
     let disks = world.owner().disks()?;
     if disks.iter().any(|disk| disk.path == dir) {
         // The segments of a disk that has hung are rescued, even if it answers again meanwhile.
-        let mut writable = disks.iter().filter(|disk| disk.role == Role::ReadWrite);
-        let has_target = writable.any(|disk| answering.contains(&disk.path));
+        let has_target = disks.iter().any(|disk| disk.path != dir && disk.role == Role::ReadWrite);
         let is_full = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full);
         let has_hung = world.has(Fault::FrozenDisk) && world.was_delayed(dir);
         let is_explained = is_full && !has_target && has_hung;
@@ -312,7 +309,6 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
         interrupt_update(world, &mut backup);
     }
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
-    let first_end = world.model.end;
     let source_disk = world.new_disk();
     source_disk.set_has_writer();
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
@@ -337,20 +333,11 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     }
     Guarantee::Backup.require("close the backup", target.close())?;
     let disk = Arc::clone(&world.backup.insert(backup).disk);
-    // A reader that retention has overtaken cannot tell which topics were forgotten.
-    let is_gone = matches!(&copied, Ok(Err(error)) if error.kind() == ErrorKind::Gone);
-    let is_overtaken = is_gone && may_forget(world) && first_end < world.model.start;
-    if !is_overtaken {
-        copied??;
-    }
+    copied??;
     ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
     for (path, bytes) in finished {
         let is_right = disk.read(&path)? == Some(bytes);
         ensure!(Guarantee::Backup, is_right, "an update has changed {path:?}");
-    }
-    if is_overtaken {
-        world.note("  retention has overtaken the backup, which is repeated");
-        return update_backup(world, None);
     }
     if is_incomplete {
         return Err(Stop::KnownFault("backup-completes-only-finished-segments"));

@@ -13,7 +13,6 @@ use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, St
 use super::Guarantee::{FailingDisk, Offsets, State, Survival};
 use super::guarantees::{Checked, ensure};
 use super::maintenance::verify;
-use super::model::Sent;
 use super::view::read_state;
 use super::world::World;
 use crate::fault_disk::{Conditions, FaultDisk};
@@ -76,15 +75,13 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     // Closing appends the last changes of the journal.
     store.close()?;
     let end = store.watermarks()?.appended;
-    let store = FailingDisk.require("open with the disk again", world.open_on(&disk, options))?;
+    let store =
+        FailingDisk.require("open with the disk again", world.open_on(&disk, options.clone()))?;
     ensure!(Survival, store.watermarks()?.appended == end, "the returned disk has moved the end");
     let found = FailingDisk.require("read with the disk again", messages(&store))?;
     let start = store.watermarks()?.start;
+    remove_expired(world, &options, &store, &mut expected)?;
     for (name, position) in expected.iter().filter(|(_, position)| start <= **position) {
-        let first = store.bounds(&name.0, name.1)?.unwrap_or_default().min;
-        if name.2 < first && may_be_hidden(world, &name.0, *position) {
-            continue;
-        }
         ensure!(Survival, found.get(name) == Some(position), "{name:?} has not returned");
     }
     store.close()?;
@@ -95,12 +92,29 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     Ok(())
 }
 
-/// Returns true if the retention of its topic may have hidden a message. The model does not know
-/// the jobs that were sent back.
-fn may_be_hidden(world: &World, topic: &str, position: Position) -> bool {
-    let is_there = |sent: &&Sent| sent.place(0).is_some_and(|at| at.position == position.get());
-    let sent = world.model.messages.iter().find(is_there);
-    world.model.brief_topics.contains(topic) && sent.is_none_or(|sent| sent.may_be_hidden)
+/// Removes the messages that have expired with their topics, both in `store` and in a copy that
+/// never lacked a disk.
+fn remove_expired(
+    world: &World,
+    options: &Options,
+    store: &Store,
+    messages: &mut Messages,
+) -> Checked {
+    if world.model.brief_topics.is_empty() {
+        return Ok(());
+    }
+    let whole = world.open_on(&FaultDisk::new(Arc::new(world.mem.kill())), options.clone())?;
+    whole.clean(None)?;
+    for row in whole.queues()? {
+        if world.model.brief_topics.contains(row.topic.as_str()) {
+            let first = store.bounds(&row.topic, row.queue)?.unwrap_or_default().min;
+            let expired = QueueOffset::ZERO..first.min(row.bounds.min);
+            messages.retain(|(topic, queue, offset), _| {
+                (topic, *queue) != (&row.topic, row.queue) || !expired.contains(offset)
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Returns true if the log has continued after records that it has not seen yet.

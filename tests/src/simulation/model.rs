@@ -238,7 +238,8 @@ pub struct Model {
     pub brief_topics: BTreeSet<&'static str>,
     /// True if a cursor held all unfinished jobs when the store was last read.
     pub are_jobs_held: bool,
-    /// True if a frozen root has refused to create the cursor. Readers may find it for a while.
+    /// True if the owner lacks the cursor because a frozen root has refused its creation. That
+    /// write happens at the thaw, and readers find it until the next flush supersedes it.
     pub has_refused_cursor: bool,
     /// True if a dead job had no letter when the store was last read.
     pub has_unwritten_letters: bool,
@@ -402,6 +403,11 @@ impl Model {
             }
             let mut needed = view.end;
             if let State::Stored(place) = seen {
+                // The record that had ended it was lost, so the cursor gets a new job.
+                let is_new = message.history.iter().all(|&(_, state)| state != seen);
+                if message.is_abandoned && is_new && message.ack >= Ack::Saved {
+                    message.ack = Ack::No;
+                }
                 needed = place.end;
                 message.stored_ms = place.store_ms - skew_ms;
             }

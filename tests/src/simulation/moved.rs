@@ -86,7 +86,7 @@ pub fn check_moved(world: &mut World, cursor: &CursorReport) -> Checked<u64> {
     Ok(moved.len() as u64)
 }
 
-/// Returns true if the `cursors` of a reader show that the owner keeps all unfinished jobs.
+/// Returns true if the `cursors` of a reader show one that keeps all unfinished jobs.
 pub fn holds_all_jobs(world: &World, cursors: &[CursorReport]) -> bool {
     let is_holding = |cursor: &CursorReport| cursor.name == CURSOR && cursor.hold_bytes.is_none();
     cursors.iter().any(is_holding) && !world.model.has_refused_cursor
@@ -156,11 +156,6 @@ fn is_same(one: &JobReport, other: &JobReport) -> bool {
         && (&one.id, &one.keys, one.store_ms) == (&other.id, &other.keys, other.store_ms)
 }
 
-/// Returns true if a poll may have passed an unfinished job because it was unreadable.
-pub fn has_passed_jobs(world: &World) -> bool {
-    world.model.messages.iter().any(|sent| sent.may_be_passed && sent.ack < Ack::Saved)
-}
-
 /// Checks that a store that refuses appends is not full because of a few jobs.
 pub fn check_few_jobs_keep_nothing(world: &World) -> Checked {
     let plan = world.owner().plan_clean(false)?;
@@ -171,7 +166,7 @@ pub fn check_few_jobs_keep_nothing(world: &World) -> Checked {
         return Ok(());
     }
     // Nor is one that was passed, until the next poll finds it readable.
-    if has_passed_jobs(world) {
+    if world.model.messages.iter().any(|sent| sent.may_be_passed && sent.ack < Ack::Saved) {
         return Ok(());
     }
     let held = Held::of(world)?;

@@ -334,9 +334,6 @@ fn check_no_directory_is_left(world: &World, error: &Error) -> Checked {
     }
     // Its record may have died with the disk. The log must have left that behind then.
     let offline = world.owner().losses()?;
-    if has_died_twice(world, error)? {
-        return Err(Stop::KnownFault("second-dead-disk-stops-appends"));
-    }
     let is_left_behind = error.kind() == ErrorKind::Offline
         && error
             .range()
@@ -344,17 +341,6 @@ fn check_no_directory_is_left(world: &World, error: &Error) -> Checked {
         && active_segments(world)?.iter().all(|path| is_healthy(path));
     ensure!(FailingDisk, is_left_behind, "another directory has space, but: {error}");
     Ok(())
-}
-
-/// Returns true if `error` is about the last segment, whose disk is dead, and which has left its
-/// first records on another one.
-fn has_died_twice(world: &World, error: &Error) -> Checked<bool> {
-    let Some(last) = world.owner().segments()?.pop() else { return Ok(false) };
-    let is_dead = error.path() == Some(&last.path) && world.conditions.is_failing(&last.path);
-    let losses = world.owner().losses()?;
-    let mut first = losses.iter().filter(|loss| loss.positions.contains(&last.base));
-    let has_left_records = first.any(|loss| loss.positions.end < last.base + last.len_bytes);
-    Ok(error.kind() == ErrorKind::Io && is_dead && has_left_records)
 }
 
 fn read(world: &mut World) -> Checked {

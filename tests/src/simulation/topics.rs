@@ -10,7 +10,7 @@ use spanlog::{CursorOptions, ErrorKind, Message, Store};
 use super::Guarantee::{Deletion, FullDisk};
 use super::guarantees::{Checked, ensure};
 use super::model::{Ack, CURSOR, JOBS, Model};
-use super::moved::{has_passed_jobs, number};
+use super::moved::number;
 use super::view::visit;
 use super::world::{HOUR_MS, World};
 
@@ -154,10 +154,7 @@ fn check_quota_of_jobs(world: &mut World) -> Checked {
     let least = bodies + count * MIN_HEADER_BYTES;
     let is_refused = append_within(least).is_err_and(|error| error.limit() == Some(least));
     ensure!(FullDisk, is_refused, "{count} jobs with {bodies} bytes fit into a quota of {least}");
-    // The quota counts those too, but no list has them before the next poll.
-    if !has_passed_jobs(world) {
-        append_within(bodies + count * MAX_JOB_HEADER_BYTES)?;
-    }
+    append_within(bodies + count * MAX_JOB_HEADER_BYTES)?;
     Ok(())
 }
 

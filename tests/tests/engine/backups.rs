@@ -450,6 +450,11 @@ fn a_backup_waits_for_offline_segments_without_messages() {
     let backup = new_store();
     assert_eq!(copy(&store, &backup).unwrap_err().kind(), ErrorKind::Offline);
     assert!(backup.losses().unwrap().iter().all(|loss| loss.messages == 0));
+    // Nor does a restore fill the gaps, if its source lacks them too.
+    let before = backup.segments().unwrap().len();
+    backup.backup("/second").unwrap();
+    backup.restore("/second").unwrap();
+    assert_eq!(backup.segments().unwrap().len(), before);
     machine.set_unmounted(None);
     machine.probe_after(&store, 60_000);
     // The next update finds the disk, but no valid record in this segment.

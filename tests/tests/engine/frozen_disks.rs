@@ -1,18 +1,19 @@
 //! Fast streams and record queues leave a disk that is frozen.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Access, Disk};
-use spanlog::{Message, Queue, QueueOptions};
+use spanlog::{ErrorKind, Message, Queue, QueueOptions};
 use spanlog_tests::fault_disk::Operation;
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{ROOT, append, bare_options, check, options};
 
-use crate::active_disk::active_directory;
+use crate::active_disk::{active_directory, bring_back};
 
 /// The longest time for which a frozen disk may hold up a caller.
 const PATIENCE_MS: i64 = 5000;
@@ -149,4 +150,25 @@ fn a_record_queue_leaves_a_frozen_disk_at_any_moment() {
         assert_eq!(*queue.pop(Duration::ZERO).unwrap().unwrap().body, [pushed; 1000]);
         assert!(queue.pop(Duration::ZERO).unwrap().is_none());
     }
+}
+
+/// Seed 912317096639. The disk that is removed is read-only, so its segments have to be copied.
+#[test]
+fn a_removal_names_the_frozen_disk_that_has_room_for_its_segments() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(bare_options().directory("/d0").directory("/d1"));
+    append(&store, 0..35);
+    store.flush().unwrap();
+    let frozen = active_directory(&store);
+    let removed = Path::new(if frozen == Path::new("/d0") { "/d1" } else { "/d0" });
+    machine.mem.set_read_only(removed, true);
+    scheduler.set_delay(Some(Delay::Frozen(frozen.clone())));
+    machine.probe_after(&store, 60_000);
+    let error = store.remove_directory(removed).unwrap_err();
+    assert_eq!((error.kind(), error.path()), (ErrorKind::Offline, Some(frozen.as_path())));
+    scheduler.set_delay(None);
+    bring_back(&machine, &store);
+    store.remove_directory(removed).unwrap();
+    check(&store, 0..35);
 }

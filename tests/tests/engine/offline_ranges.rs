@@ -162,7 +162,10 @@ fn a_cursor_without_an_order_passes_offline_jobs_and_gets_them_later() {
             assert!(!delivery.is_empty() && delivery.missed().is_empty(), "it has to wait");
             delivery.iter().for_each(|job| ordered.ack(job.lease()).unwrap());
         }
+        assert_eq!(store.jobs(TOPIC, "workers", JobState::Ready, 1000).unwrap(), []);
         bring_back(&machine, &store);
+        let listed = store.jobs(TOPIC, "workers", JobState::Ready, 1000).unwrap();
+        assert_eq!(listed.len() as u64, offline);
         assert_eq!(finish_jobs(&cursor), (offline as u32, 0));
     }
 }
@@ -199,9 +202,8 @@ fn awaited_jobs_count_against_the_quota_and_let_earlier_ones_expire() {
     assert_eq!(finish_jobs(&cursor), (1, 0));
 }
 
-#[test]
-fn a_list_of_jobs_passes_an_offline_copy() {
-    let machine = Machine::default();
+/// Returns a store with two jobs. Only a copy is left of the first one, and that is offline.
+fn with_offline_copy(machine: &Machine) -> Store {
     let store = machine.open(options());
     let _cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
     let moved = store.append(&Message::new("jobs", 0, b"moved")).unwrap();
@@ -217,8 +219,30 @@ fn a_list_of_jobs_passes_an_offline_copy() {
     machine.set_unmounted(segment.path.parent());
     let store = machine.open(options());
     store.append(&Message::new("jobs", 0, b"later")).unwrap();
+    store
+}
+
+fn ready_jobs(store: &Store) -> Vec<String> {
     let jobs = store.jobs("jobs", "workers", JobState::Ready, 10).unwrap();
-    assert_eq!(Vec::from_iter(jobs.iter().map(|job| &job.text)), ["later"]);
+    jobs.into_iter().map(|job| job.text).collect()
+}
+
+#[test]
+fn a_list_of_jobs_passes_an_offline_copy() {
+    assert_eq!(ready_jobs(&with_offline_copy(&Machine::default())), ["later"]);
+}
+
+#[test]
+fn a_moved_job_that_a_poll_has_passed_is_counted_and_listed_once_it_is_back() {
+    let machine = Machine::default();
+    let store = with_offline_copy(&machine);
+    let cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
+    assert_eq!(finish_jobs(&cursor), (1, 1));
+    bring_back(&machine, &store);
+    assert_eq!(ready_jobs(&store), ["moved"]);
+    assert_eq!(store.job_counts("jobs", "workers").unwrap().ready, 1);
+    assert_eq!(store.purge("jobs", "workers", JobState::Ready).unwrap(), 1);
+    assert_eq!(finish_jobs(&cursor), (0, 0));
 }
 
 #[test]

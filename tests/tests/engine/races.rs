@@ -1,13 +1,18 @@
 //! Rare races: one side is paused in a disk operation while the other runs.
 
+use std::cell::Cell;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use fastrand::Rng;
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::{Queue, QueueOptions};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
+use spanlog_tests::machine::Machine;
+use spanlog_tests::scheduler::{Scheduler, before_each_call};
 use spanlog_tests::small_store::{append, check, numbers, open, options};
 
 /// Calls `action` before each of the next `count` calls of `operation`. Its argument is true for
@@ -29,6 +34,27 @@ fn interleave(
             paused.wait();
         }
     });
+}
+
+/// Returns another view of the disks of `machine`, for [`interrupt_call`].
+pub fn interruptible_disk(machine: &Machine) -> Arc<FaultDisk> {
+    let disk = FaultDisk::new(machine.mem.clone());
+    disk.set_scheduler(&Scheduler::new(&machine.clock, Rng::with_seed(0)));
+    Arc::new(disk)
+}
+
+/// Runs `work`, and `action` before its call number `nth` of an [`interruptible_disk`], counted from
+/// 0. Returns false if it makes fewer calls.
+pub fn interrupt_call(nth: u32, action: impl Fn() + 'static, work: impl FnOnce()) -> bool {
+    let calls = Rc::new(Cell::new(0));
+    let counted = Rc::clone(&calls);
+    let hook = move |_: &Path| {
+        if counted.replace(counted.get() + 1) == nth {
+            action();
+        }
+    };
+    before_each_call(hook, work);
+    calls.get() > nth
 }
 
 /// A reader has fallen behind the start of the log, and the writer deletes `count` more segments

@@ -2,15 +2,22 @@
 //! the lost messages, or where the log continues after them.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use spanlog::config::Role;
+use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
-use spanlog::{ErrorKind, Options, Store};
+use spanlog::internal::{Limits, checksum};
+use spanlog::{ErrorKind, Options, Position, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::machine::{DIRS, Machine};
-use spanlog_tests::small_store::{ROOT, append, bare_options, check, options, survivors};
+use spanlog_tests::small_store::{
+    QUEUES, ROOT, TOPIC, append, bare_options, check, open, options, survivors,
+};
 
 use crate::active_disk::active_directory;
 use crate::known_faults::open_backup;
+use crate::races::{interrupt_call, interruptible_disk};
 
 /// They fill six segments: the first one is in `/d0`, and the last one in `/d2`.
 const MESSAGES: u32 = 80;
@@ -25,9 +32,13 @@ fn reader_options() -> Options {
 
 /// Opens a reader that finds no offset table, and leaves the files as they were.
 fn open_rebuilding(machine: &Machine) -> Store {
+    open_rebuilding_on(machine, &machine.disk)
+}
+
+fn open_rebuilding_on(machine: &Machine, disk: &Arc<FaultDisk>) -> Store {
     let table = machine.mem.read(&table_path()).unwrap().unwrap();
     machine.mem.lose(&table_path());
-    let reader = machine.open(reader_options());
+    let reader = open(disk, reader_options()).unwrap();
     machine.mem.write(&table_path(), &table);
     reader
 }
@@ -167,4 +178,88 @@ fn a_reader_finds_the_messages_of_an_interrupted_restore_once_the_store_is_reope
     let _store = machine.open(bare_options());
     reader.refresh().unwrap();
     check(&reader, 0..MESSAGES);
+}
+
+/// The opening cannot tell yet what is left of the loss.
+#[test]
+fn the_end_of_a_backfill_takes_the_messages_of_an_interrupted_restore_off_the_list() {
+    let machine = Machine::with_limits(Limits { replay_bytes: 4096, ..Limits::DEFAULT });
+    let store = abandon(&machine, create(&machine, 3 * MESSAGES), Path::new(DIRS[1]));
+    let path = Path::new(ROOT).join(".spanlog/losses");
+    let list = machine.mem.read(&path).unwrap().unwrap();
+    store.restore("/backup").unwrap();
+    store.close().unwrap();
+    let empty = machine.mem.read(&path).unwrap().unwrap();
+    machine.mem.write(&path, &list);
+    machine.mem.lose(&Path::new(ROOT).join(format!("consumequeue/{TOPIC}/0")));
+    let store = machine.open(bare_options());
+    assert_eq!(machine.mem.read(&path).unwrap().unwrap(), list);
+    for _ in store.segments().unwrap() {
+        store.run(Task::Move).unwrap();
+    }
+    assert_eq!(machine.mem.read(&path).unwrap().unwrap(), empty);
+    check(&store, 0..3 * MESSAGES);
+}
+
+#[test]
+fn a_reader_finds_the_messages_of_a_restore_that_runs_during_its_refresh() {
+    for nth in 0.. {
+        let machine = Machine::default();
+        let store = abandon(&machine, create(&machine, MESSAGES), Path::new(DIRS[1]));
+        let reader = open_rebuilding_on(&machine, &interruptible_disk(&machine));
+        store.restore("/old").unwrap();
+        let writer = store.clone();
+        let restore = move || drop(writer.restore("/backup").unwrap());
+        if !interrupt_call(nth, restore, || _ = reader.refresh().unwrap()) {
+            assert!(nth > 10, "only {nth} calls were interrupted");
+            break;
+        }
+        reader.refresh().unwrap();
+        check(&reader, 0..MESSAGES);
+    }
+}
+
+/// Lets readers see the log up to `end`, as the writer of a replicated store does.
+fn acknowledge(machine: &Machine, end: Position) {
+    let mut bytes = [b"SPAN\x07\x01\0\0\0\x08".as_slice(), &end.get().to_be_bytes()].concat();
+    bytes.extend(checksum(&bytes).to_be_bytes());
+    machine.mem.write(&Path::new(ROOT).join(".spanlog/acknowledged"), &bytes);
+}
+
+/// Returns the position of the message with a `number` in the backup.
+fn position_of(machine: &Machine, number: u32) -> Position {
+    let backup = open_backup(&machine.mem, "/backup");
+    let offset = QueueOffset::new((number / QUEUES).into());
+    let batch = backup.read(TOPIC, number % QUEUES, offset, ReadLimits::new()).unwrap();
+    batch.get(0).unwrap().position()
+}
+
+/// Checks that a reader which may see only the first `count` messages gets exactly those after a
+/// restore, and all once they are acknowledged.
+fn check_follows_acknowledged(machine: &Machine, store: &Store, count: u32) {
+    let limit = position_of(machine, count);
+    assert!(store.losses().unwrap().iter().any(|loss| loss.positions.contains(&limit)));
+    acknowledge(machine, limit);
+    let reader = open_rebuilding(machine);
+    store.set_role(DIRS[0], Role::ReadWrite).unwrap();
+    store.restore("/backup").unwrap();
+    reader.refresh().unwrap();
+    check(&reader, 0..count);
+    acknowledge(machine, store.watermarks().unwrap().appended);
+    reader.refresh().unwrap();
+    check(&reader, 0..MESSAGES);
+}
+
+#[test]
+fn a_reader_that_ends_within_a_lost_range_gets_its_first_messages() {
+    let machine = Machine::default();
+    let store = abandon(&machine, create(&machine, MESSAGES), Path::new(DIRS[1]));
+    check_follows_acknowledged(&machine, &store, 22);
+}
+
+#[test]
+fn a_reader_does_not_pass_a_lost_end_that_is_not_acknowledged() {
+    let machine = Machine::default();
+    let store = abandon_end(&machine, MESSAGES);
+    check_follows_acknowledged(&machine, &store, MESSAGES - 2);
 }

@@ -11,7 +11,10 @@ use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{ROOT, bare_options, files, fixed_clock, open};
+
+use crate::races::{interrupt_call, interruptible_disk};
 
 const LIMITS: Limits =
     Limits { journal_half_bytes: 16_384, expired_queues: 4, deleted_queues: 4, ..Limits::DEFAULT };
@@ -625,6 +628,27 @@ fn a_backup_learns_of_a_topic_that_was_forgotten_during_its_last_update() {
         assert_eq!(count_from(&backup, "reply", 0), 0);
         copy(&store, &backup).unwrap();
         assert_eq!(count_from(&backup, "reply", 0), 0);
+    }
+}
+
+/// Seed 912317105771. The reader has to skip segments again while it learns their offsets.
+#[test]
+fn a_backup_succeeds_although_retention_overtakes_its_reader_twice() {
+    for nth in 0.. {
+        let machine = Machine::with_limits(LIMITS);
+        let store = machine.open(bare_options());
+        forget_deleted(&store);
+        let reader = open(&interruptible_disk(&machine), bare_options().read_only(true)).unwrap();
+        pass_log(&store);
+        let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+        let overtake = move || {
+            fill_segment(&store);
+            pass_log(&store);
+        };
+        if !interrupt_call(nth, overtake, || copy(&reader, &backup).unwrap()) {
+            assert!(nth > 10, "only {nth} calls were interrupted");
+            break;
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
+use spanlog::read::KeyQuery;
 use spanlog::state::StateUpdate;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, Operation};
@@ -207,6 +208,26 @@ fn a_checkpoint_waits_for_a_frozen_root_before_it_writes_a_queue() {
     before_each_call(hook, || store.run(Task::Checkpoint).unwrap());
     let were_frozen: Vec<_> = calls.try_iter().collect();
     assert!(!were_frozen.is_empty() && !were_frozen.contains(&true), "{were_frozen:?}");
+}
+
+/// Seed 617222468151. The scrub writes the slots of the key index with a lock that lookups need.
+#[test]
+fn a_lookup_does_not_wait_for_a_scrub_that_waits_for_a_frozen_root() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(options());
+    store.append_durable(&Message::new(TOPIC, 0, b"").keys(&["key"])).unwrap();
+    store.wait_keys_indexed().unwrap();
+    store.run(Task::Scrub).unwrap();
+    machine.clock.advance(40 * 86_400_000);
+    while_frozen(&machine, &scheduler, || {
+        store.run(Task::Scrub).unwrap();
+        scheduler.run_ready();
+        assert!(store.scrub_progress().unwrap().remaining_bytes > 0);
+        assert_eq!(store.query(TOPIC, "key", &KeyQuery::new()).unwrap().len(), 1);
+    });
+    store.run(Task::Scrub).unwrap();
+    assert_eq!(store.scrub_progress().unwrap().remaining_bytes, 0);
 }
 
 /// The write happens at the thaw, and recovery applies the later record of the log on top of it.

@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 53] = [
+const MENDED_SEEDS: [u64; 60] = [
     320,
     547,
     549,
@@ -72,6 +72,13 @@ const MENDED_SEEDS: [u64; 53] = [
     916_417_922_809,
     916_417_923_652,
     916_417_923_873,
+    211_270_549_938,
+    211_270_551_451,
+    617_222_467_400,
+    617_222_467_793,
+    912_317_096_639,
+    912_317_098_607,
+    912_317_105_771,
 ];
 
 /// Maximum number of seeds until the checks must detect a silent fault.

@@ -245,15 +245,27 @@ impl Allocator {
 
     /// Like [`Allocator::create_unnamed`], for records that are not new. Its disk stays below
     /// `force`, so that the segment causes no deletion.
+    ///
+    /// # Errors
+    /// Also `Offline` if the directories with room do not answer.
     pub(crate) fn create_below_force(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
         let len = self.segment_limit().max(used);
         let mut candidates = self.candidates(base, Limit::Refuse);
         candidates.retain(|directory| directory.has_room(len));
-        if candidates.is_empty() {
-            let text = "no directory has room for a segment below its threshold `force`";
-            return Err(Error::new(ErrorKind::Full, text).with_limit(len));
+        if !candidates.is_empty() {
+            return self.create_in(candidates, base, used, Patience::Wait);
         }
-        self.create_in(candidates, base, used, Patience::Wait)
+        for directory in self.drives.all() {
+            if let Some(drive) = self.drives.drive(directory.id)
+                && drive.is_busy()
+                && directory.has_writing_role()
+                && directory.has_room(len)
+            {
+                return Err(drive.offline_error());
+            }
+        }
+        let text = "no directory has room for a segment below its threshold `force`";
+        Err(Error::new(ErrorKind::Full, text).with_limit(len))
     }
 
     /// Like [`Allocator::create_unnamed`], for a segment that moves to `target`. Its name will be

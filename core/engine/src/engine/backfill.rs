@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::Engine;
 use super::background::Checkpointer;
-use super::losses::{load_losses, without};
+use super::losses::{reconcile_losses, without};
 use crate::base::offsets::Position;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{OFFSET_TABLE, private_dir};
@@ -304,7 +304,7 @@ fn end_backfill(engine: &Engine) -> Result<()> {
     backfill::set_end(queues, Position::ZERO);
     log::info!("all older messages are indexed");
     // The queues can now tell which messages these had.
-    load_losses(engine).map(drop)
+    reconcile_losses(engine).map(drop)
 }
 
 /// Returns the table that the writing process has saved last, if it is valid.

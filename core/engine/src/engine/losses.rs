@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::base::ranges::joined;
 use crate::base::sync::MutexGuard;
+use crate::base::watermark::Published;
 use crate::directory::{ChangeGuard, check_present, misleading_file};
 use crate::disk::Disk;
 use crate::engine::Engine;
@@ -18,7 +19,7 @@ use crate::files::{LOSSES, is_unreadable, private_dir};
 use crate::index::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill, backfill_end, restore};
 use crate::index::missing::KnownLosses;
-use crate::log::{LogState, end_incomplete_segment, renew_placeholder};
+use crate::log::{LogState, Scan, end_incomplete_segment, renew_placeholder};
 
 /// A set of offsets of several queues: the end of each run, by queue and start.
 #[derive(Debug, Default)]
@@ -287,6 +288,39 @@ pub(crate) fn load_losses(engine: &Engine) -> Result<bool> {
     Ok(!ranges.is_empty())
 }
 
+/// Like [`load_losses`]. A store that writes also brings their file up to date.
+pub(crate) fn reconcile_losses(engine: &Engine) -> Result<bool> {
+    let has_losses = load_losses(engine)?;
+    if !engine.options.read_only
+        && !engine.log.status.is(LogState::EndMissing)
+        && let Err(error) = record_new_losses(engine)
+    {
+        log::warn!("cannot save the list of lost messages yet: {error}");
+    }
+    Ok(has_losses)
+}
+
+/// Saves the losses if their file lacks a range. A repair abandons ranges only in the registry,
+/// and so does a removal that is interrupted. The file has to replace a registry that is lost.
+/// Likewise if it has a range that an interrupted restore has healed, for read-only stores.
+fn record_new_losses(engine: &Engine) -> Result<()> {
+    let mut list = LossList::lock(engine);
+    let saved = read_losses(engine)?;
+    if saved.iter().any(|range| range.is_unindexed()) {
+        return list.save();
+    }
+    let saved = saved.into_iter().filter(|range| !range.is_partial());
+    let saved: Vec<_> = saved.map(|range| range.positions).collect();
+    let gaps = lost_gaps(engine);
+    let unsaved = without(&gaps, &saved);
+    let has_segment =
+        |range: &Range<Position>| engine.log.snapshot().file_at(range.start).is_some();
+    // During a backfill, the queues cannot tell what is left of such a range.
+    let is_indexed = backfill_end(&engine.queues) == Position::ZERO;
+    let has_healed = is_indexed && without(&saved, &gaps).iter().any(has_segment);
+    if unsaved.is_empty() && !has_healed { Ok(()) } else { list.save() }
+}
+
 /// Returns the lost ranges as they were last computed. Uses no disk.
 pub(crate) fn known_losses(engine: &Engine) -> Arc<Vec<MissingRange>> {
     LossList::lock(engine).known.ranges.clone().unwrap_or_default()
@@ -294,25 +328,53 @@ pub(crate) fn known_losses(engine: &Engine) -> Arc<Vec<MissingRange>> {
 
 /// In a read-only store: gives the queues the messages of the `former` losses that the writing
 /// process has restored. Its log begins at `start`. Returns true if there are any.
-pub(crate) fn follow_restored(engine: &Engine, former: &[MissingRange], start: Position) -> bool {
+pub(crate) fn follow_restored(
+    engine: &Engine,
+    former: &[MissingRange],
+    start: Position,
+) -> Result<bool> {
     let mut still_lost = OffsetSet::of(&known_losses(engine));
     let gaps = lost_gaps(engine);
     let mut has_restored = false;
     for mut range in former.iter().cloned() {
         // Later records are indexed when they are read.
-        let was_passed = start < range.positions.end && range.positions.end <= engine.indexed();
-        let has_segments = !without(std::slice::from_ref(&range.positions), &gaps).is_empty();
-        if !was_passed || !has_segments {
+        let passed = range.positions.start.max(start)..range.positions.end.min(engine.indexed());
+        if without(std::slice::from_ref(&passed), &gaps).is_empty() {
             continue;
         }
         still_lost.claim(&mut range);
+        if passed.end < range.positions.end {
+            keep_messages_in(engine, &passed, &mut range)?;
+        }
         for (name, offsets) in &range.runs {
             let queue = engine.queues.find_or_create(&name.0, name.1);
             restore::adopt_restored(&engine.queues, &queue, offsets);
             has_restored = true;
         }
     }
-    has_restored
+    Ok(has_restored)
+}
+
+/// Shortens the runs of `range` to the messages whose records are in its `first` part.
+fn keep_messages_in(
+    engine: &Engine,
+    first: &Range<Position>,
+    range: &mut MissingRange,
+) -> Result<()> {
+    let mut ends = BTreeMap::new();
+    let mut scan = Scan::new(engine.log.snapshot(), first.start);
+    scan.set_limit(Published::until(first.end));
+    scan.run(&mut |view| {
+        if view.has_index_entry() {
+            ends.insert((view.topic().to_owned(), view.queue()), view.queue_offset().get() + 1);
+        }
+        Ok(())
+    })?;
+    range.runs.retain_mut(|(name, offsets)| {
+        offsets.end = offsets.end.min(ends.get(&**name).copied().unwrap_or(0));
+        !offsets.is_empty()
+    });
+    Ok(())
 }
 
 /// Returns the ranges of the log without a segment that were abandoned.

@@ -192,25 +192,28 @@ impl ReadOnlyView {
         Ok(has_deletions || has_expirations)
     }
 
-    /// Learns the queue offsets that were assigned in skipped segments.
+    /// Learns the queue offsets that were assigned in skipped segments. Like `catch_up`, it starts
+    /// over for as long as the writer deletes further ones before they are read.
     fn follow_skipped(&self, seen: &mut Seen) -> Result<()> {
-        let skipped_to = seen.skipped_to;
-        if skipped_to.is_none() || self.is_pausing(seen) {
-            return Ok(());
-        }
-        let saved = match SavedEnds::read(&self.engine) {
-            Ok(saved) => saved,
-            Err(error) => {
+        while let Some(skipped_to) = seen.skipped_to
+            && !self.is_pausing(seen)
+        {
+            let saved = match SavedEnds::read(&self.engine) {
+                Ok(saved) => saved,
+                Err(error) => {
+                    self.pause_after(seen, &error);
+                    break;
+                }
+            };
+            saved.follow_reused_names(&self.engine);
+            retry_reading(|| self.catch_up(seen))?;
+            if let Err(error) = saved.raise_ends(&self.engine) {
                 self.pause_after(seen, &error);
-                return Ok(());
+                break;
             }
-        };
-        saved.follow_reused_names(&self.engine);
-        retry_reading(|| self.catch_up(seen))?;
-        if let Err(error) = saved.raise_ends(&self.engine) {
-            self.pause_after(seen, &error);
-        } else if seen.skipped_to == skipped_to {
-            seen.skipped_to = None;
+            if seen.skipped_to == Some(skipped_to) {
+                seen.skipped_to = None;
+            }
         }
         Ok(())
     }
@@ -247,15 +250,11 @@ impl ReadOnlyView {
         self.engine.clock.now_ms().abs_diff(failed_ms) < TABLES_PAUSE_MS
     }
 
-    /// Returns true if topics may be unknown here because all their records were skipped.
-    pub fn may_lack_topics(&self) -> bool {
-        self.seen.lock().skipped_to.is_some()
-    }
-
-    /// Calls `read` while no refresh is under way.
-    pub fn between_refreshes<T>(&self, read: impl FnOnce() -> T) -> T {
-        let _seen = self.seen.lock();
-        read()
+    /// Calls `read` while no refresh is under way. Also returns true if topics may have been
+    /// unknown to it, because all their records were skipped and the writer's tables are bad.
+    pub fn between_refreshes<T>(&self, read: impl FnOnce() -> T) -> (T, bool) {
+        let seen = self.seen.lock();
+        (read(), seen.skipped_to.is_some())
     }
 
     /// Polls the writer in the background while any caller waits, until the store is closed.
@@ -388,7 +387,7 @@ impl ReadOnlyView {
         load_losses(engine)?;
         // Retention also takes ranges off the list, after it has saved the start.
         let start = self.saved_watermarks()?.unwrap_or_default().start;
-        if follow_restored(engine, former, start) {
+        if follow_restored(engine, former, start)? {
             refresh_queues(engine)?;
             load_losses(engine)?;
         }

@@ -16,14 +16,13 @@ use crate::directory::retention::Directory;
 use crate::directory::{Abandoned, Leaving, without_segments};
 use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
-use crate::engine::backfill::is_backfilling;
 use crate::engine::background::Checkpointer;
 use crate::engine::bridges::{try_close_bridges, unsealed_file};
 use crate::engine::ceilings::{MAX_MISSING_SEGMENTS, read_ceilings};
 use crate::engine::deletions::recover_deletions;
 use crate::engine::losses::{
-    LossList, assigned_end, forget_present, load_losses, losses_path, lost_gaps, needs_reopening,
-    read_losses, without,
+    LossList, assigned_end, forget_present, losses_path, lost_gaps, needs_reopening,
+    reconcile_losses, without,
 };
 use crate::engine::torn::take_back_prefix;
 use crate::error::{Error, ErrorKind, Result};
@@ -44,7 +43,7 @@ use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
 /// # Errors
 /// `Invalid` if the directory is online and has segments, may have the only file of an offline
 /// segment, or has returned since the opening; or if segments would be lost, unless `may_lose`.
-/// `Full` if its readable segments fit nowhere, or an error of a disk.
+/// `Full` if its readable segments fit nowhere, or an error of a disk, such as `Offline`.
 pub fn remove_directory(
     engine: &Engine,
     path: &Path,
@@ -177,11 +176,17 @@ impl DirectoryRemoval<'_> {
                 continue;
             }
             let Some(used_end) = self.readable_end(&segment)? else { continue };
-            match self.copy_segment(&segment, used_end) {
+            // The segment is still readable, so nothing has to be lost.
+            let refuse =
+                |error: Error| error.with_advice("add a directory for the readable segments");
+            engine.directories.probe();
+            let used = used_end - segment.base();
+            let allocator = engine.directories.allocator();
+            let target = allocator.create_below_force(segment.base(), used).map_err(refuse)?;
+            match self.copy_segment(&segment, &target, used_end) {
                 Ok(()) => log::info!("saved the segment {}", segment.path().display()),
-                // The segment is still readable, so nothing has to be lost.
                 Err(error) if !directory.is_missing() || error.kind() == ErrorKind::Full => {
-                    return Err(error.with_advice("add a directory for the readable segments"));
+                    return Err(refuse(error));
                 }
                 Err(error) => log::warn!("cannot save {}: {error}", segment.path().display()),
             }
@@ -241,13 +246,15 @@ impl DirectoryRemoval<'_> {
         }
     }
 
-    /// Replaces a segment that is readable up to `used_end` by a copy in another directory.
-    fn copy_segment(&self, segment: &Arc<Segment>, used_end: Position) -> Result<()> {
+    /// Replaces a segment that is readable up to `used_end` by a copy in the new file `target`.
+    fn copy_segment(
+        &self,
+        segment: &Arc<Segment>,
+        target: &Arc<Segment>,
+        used_end: Position,
+    ) -> Result<()> {
         let engine = self.engine;
-        engine.directories.probe();
-        let used = used_end - segment.base();
-        let target = engine.directories.allocator().create_below_force(segment.base(), used)?;
-        let mut copy = SegmentCopy::new(Arc::clone(segment), Arc::clone(&target));
+        let mut copy = SegmentCopy::new(Arc::clone(segment), Arc::clone(target));
         if let Some(prefix) = engine.log.snapshot().prefix_at(segment.base()) {
             copy.omit(prefix, &engine.log).map_err(CopyError::into_error)?;
         }
@@ -258,10 +265,10 @@ impl DirectoryRemoval<'_> {
         // The check has to read what the device has.
         file.drop_cache(0..target.len_bytes());
         copy.verify_records(segment.end()).map_err(CopyError::into_error)?;
-        engine.directories.drives().link_durably(&target)?;
-        if !engine.log.install(&target, Some(segment)) {
+        engine.directories.drives().link_durably(target)?;
+        if !engine.log.install(target, Some(segment)) {
             // Retention has deleted the segment meanwhile.
-            engine.directories.drives().remove_file(&target)?;
+            engine.directories.drives().remove_file(target)?;
         }
         Ok(())
     }
@@ -485,26 +492,6 @@ pub(crate) fn fill_lost_offsets(engine: &Engine) {
     engine.queues.fill_reserved(&engine.queues.all(), IndexEntry::filler_before(next, segment_len));
 }
 
-/// Saves the losses if their file lacks a range. A repair abandons ranges only in the registry,
-/// and so does a removal that is interrupted. The file has to replace a registry that is lost.
-/// Likewise if it has a range that an interrupted restore has healed, for read-only stores.
-fn record_new_losses(engine: &Engine) -> Result<()> {
-    let mut list = LossList::lock(engine);
-    let saved = read_losses(engine)?;
-    if saved.iter().any(|range| range.is_unindexed()) {
-        return list.save();
-    }
-    let saved = saved.into_iter().filter(|range| !range.is_partial());
-    let saved: Vec<_> = saved.map(|range| range.positions).collect();
-    let gaps = lost_gaps(engine);
-    let unsaved = without(&gaps, &saved);
-    let has_segment =
-        |range: &Range<Position>| engine.log.snapshot().file_at(range.start).is_some();
-    // During a backfill, the queues cannot tell what is left of such a range.
-    let has_healed = !is_backfilling(engine) && without(&saved, &gaps).iter().any(has_segment);
-    if unsaved.is_empty() && !has_healed { Ok(()) } else { list.save() }
-}
-
 /// Makes the losses of a store that was just opened visible to readers, and logs them.
 pub fn announce_losses(engine: &Engine) {
     let is_writer = !engine.options.read_only && !engine.log.status.is(LogState::EndMissing);
@@ -522,15 +509,8 @@ pub fn announce_losses(engine: &Engine) {
     if !has_file && lost_gaps(engine).is_empty() {
         return;
     }
-    match load_losses(engine) {
-        Ok(has_losses) if is_writer => {
-            if let Err(error) = record_new_losses(engine) {
-                log::warn!("cannot save the list of lost messages yet: {error}");
-            }
-            if has_losses {
-                log_losses(engine);
-            }
-        }
+    match reconcile_losses(engine) {
+        Ok(true) if is_writer => log_losses(engine),
         Ok(_) => {}
         Err(error) => log::warn!("cannot list the lost messages: {error}"),
     }

@@ -1031,7 +1031,8 @@ export class Store {
    * @throws `SPANLOG_LOCKED` if the backup is open for writing.
    * @throws `SPANLOG_CORRUPT` or `SPANLOG_OFFLINE` if some records cannot be read. The backup has
    * all others.
-   * @throws `SPANLOG_GONE` if retention has overtaken the copy. Call again.
+   * @throws `SPANLOG_GONE` if retention is faster than the copy, or has overtaken a read-only store
+   * that cannot read the offset table. Call again.
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if a file cannot be read or written.
    */
   backup(path: string | URL): Promise<BackupReport>;

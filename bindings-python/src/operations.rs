@@ -565,7 +565,8 @@ impl Store {
     ///     InvalidError: `path` has another store, or a backup that this store does not continue.
     ///     LockedError: The backup is open for writing.
     ///     CorruptError, OfflineError: Some records cannot be read. The backup has all others.
-    ///     GoneError: Retention has overtaken the copy. Call again.
+    ///     GoneError: Retention is faster than the copy, or has overtaken a read-only store that
+    ///         cannot read the offset table. Call again.
     ///     StorageError, FullError: A file cannot be read or written.
     ///     ClosedError: The store was closed.
     fn backup<'py>(

@@ -598,7 +598,8 @@ table::operations! {
     /// - `Invalid`: `path` has another store, or a backup that this store does not continue.
     /// - `Locked`: the backup is open for writing.
     /// - `Corrupt`, `Offline`: some records cannot be read. The backup has all others.
-    /// - `Gone`: retention has overtaken the copy. Call again.
+    /// - `Gone`: retention is faster than the copy, or has overtaken a read-only store that cannot
+    ///   read the offset table. Call again.
     /// - `Io`, `Full`: a file cannot be read or written.
     /// - `Closed`: the store was closed.
     #[sharing(long)]

@@ -490,7 +490,8 @@ pub extern "C" fn spanlog_store_restore(
 /// - SPANLOG_STATUS_LOCKED: the backup is open for writing.
 /// - SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_OFFLINE: some records cannot be read. The backup has
 ///   all others.
-/// - SPANLOG_STATUS_GONE: retention has overtaken the copy. Call again.
+/// - SPANLOG_STATUS_GONE: retention is faster than the copy, or has overtaken a read-only store
+///   that cannot read the offset table. Call again.
 /// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: a file cannot be read or written.
 #[must_use]
 #[unsafe(no_mangle)]

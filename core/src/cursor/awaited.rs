@@ -27,7 +27,8 @@ pub fn first_awaited(engine: &Engine, queue: &ConsumeQueue, skipped: &[Range<u64
     })
 }
 
-fn has_lasting_damage(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> bool {
+/// Returns true if a message is damaged, and is not expected to become readable by itself.
+pub fn has_lasting_damage(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> bool {
     let Ok(Some((_, entry))) = queue.next_entry(offset, offset + 1) else { return false };
     is_lasting_damage(engine, entry.position)
 }

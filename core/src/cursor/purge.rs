@@ -22,7 +22,7 @@ use crate::cursor::name::dead_letter_topic;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::{Skipped, Stage};
 use crate::cursor::state::CursorState;
-use crate::cursor::tally::{SkippedSums, Sum};
+use crate::cursor::tally::{SkippedSums, Sum, sum_of_awaited};
 use crate::cursor::unwritten::{remove_unwritten, send_back_unwritten};
 use crate::cursor::view::sum_of_only_copied;
 
@@ -133,12 +133,13 @@ impl Cursors {
                 let end = bounds.max.get().max(progress.moved.end());
                 let new = progress.next()..end.max(progress.next());
                 let ahead = progress.moved_ahead(0);
-                count += sum_of_only_copied(&self.engine, &queue, &ahead)?.messages;
+                count += sum_of_only_copied(&self.engine, &queue, &ahead, Sum::of)?.messages;
                 count += Sum::of(&self.engine, &queue, new.start.max(bounds.min.get())..new.end)?
                     .messages;
                 let skipped = &progress.lost.offsets;
                 count += SkippedSums::default().sum(&self.engine, &queue, skipped)?.messages;
-                count += sum_of_only_copied(&self.engine, &queue, &progress.moved_lost())?.messages;
+                let moved = progress.moved_lost();
+                count += sum_of_only_copied(&self.engine, &queue, &moved, sum_of_awaited)?.messages;
                 progress.skip(new);
                 if progress.has_lost() {
                     progress.lost = Skipped { is_changed: true, ..Skipped::default() };

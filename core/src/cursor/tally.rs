@@ -146,7 +146,8 @@ impl SkippedSums {
     }
 }
 
-fn sum_of_awaited(engine: &Engine, queue: &ConsumeQueue, offsets: Range<u64>) -> Result<Sum> {
+/// Like [`Sum::of`], without the messages that have lasting damage.
+pub fn sum_of_awaited(engine: &Engine, queue: &ConsumeQueue, offsets: Range<u64>) -> Result<Sum> {
     let reader = engine.log().reader();
     let from = end_of_lost(&reader, queue, offsets.clone())?;
     let mut sum = Sum::default();

@@ -4,7 +4,6 @@
 //! the parked messages through a queue to the dead letters, so they are counted in this order.
 
 use std::collections::BTreeMap;
-use std::iter;
 use std::ops::Range;
 
 use spanlog_engine::Engine;
@@ -15,7 +14,7 @@ use spanlog_engine::error::{Error, Result};
 use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
 use spanlog_engine::read::{Batch, ReadLimits, copy_overhead, read_queue};
 
-use crate::cursor::awaited::first_awaited;
+use crate::cursor::awaited::{first_awaited, has_lasting_damage};
 use crate::cursor::jobs::{JobCounts, JobReport, JobState};
 use crate::cursor::letters::{
     ATTEMPTS, Letters, REASON, is_fault_of_job, is_for_another, read_letters, source_queue,
@@ -27,7 +26,7 @@ use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::{Progress, Stage};
 use crate::cursor::report::{CursorQueue, CursorReport, Lag};
 use crate::cursor::state::CursorState;
-use crate::cursor::tally::{SkippedSums, Sum, Tally};
+use crate::cursor::tally::{SkippedSums, Sum, Tally, sum_of_awaited};
 use crate::cursor::time::NEVER;
 
 /// Number of pending messages of a queue whose lengths are looked up.
@@ -108,7 +107,7 @@ impl Excerpt {
     }
 
     fn sum_of_pending(&self, engine: &Engine, queue: &ConsumeQueue) -> Result<Sum> {
-        let mut bytes = sum_of_only_copied(engine, queue, &self.moved_sample)?.bytes;
+        let mut bytes = sum_of_only_copied(engine, queue, &self.moved_sample, Sum::of)?.bytes;
         // Cleaning may have deleted originals since the sample was taken.
         let min = queue.bounds().min.get();
         let kept = &self.sample[self.sample.partition_point(|&offset| offset < min)..];
@@ -240,9 +239,10 @@ impl CursorView<'_> {
             }
             self.omit_lost(&mut excerpt, queue)?;
             let restored = self.skipped.lock().sum(self.engine, queue, &excerpt.lost)?;
+            let moved = &excerpt.moved_lost;
             let restored =
-                restored.plus(sum_of_only_copied(self.engine, queue, &excerpt.moved_lost)?);
-            let copied = sum_of_only_copied(self.engine, queue, &excerpt.ahead)?;
+                restored.plus(sum_of_only_copied(self.engine, queue, moved, sum_of_awaited)?);
+            let copied = sum_of_only_copied(self.engine, queue, &excerpt.ahead, Sum::of)?;
             let waiting =
                 tally.undelivered(self.engine, queue, excerpt.next)?.plus(restored).plus(copied);
             let Sum { messages, bytes } = waiting.plus(excerpt.sum_of_pending(self.engine, queue)?);
@@ -457,12 +457,38 @@ impl CursorView<'_> {
             jobs.push(job);
         }
         if state == JobState::Ready {
-            // The next poll returns to those that it has skipped, if they can be read again.
-            for offsets in skipped.into_iter().chain(iter::once(next..u64::MAX)) {
-                jobs.extend(self.read_jobs(id, state, offsets, max - jobs.len())?);
+            for offsets in skipped {
+                jobs.extend(self.read_skipped(id, offsets, max - jobs.len())?);
             }
+            jobs.extend(self.read_jobs(id, state, next..u64::MAX, max - jobs.len())?);
         }
         Ok(jobs)
+    }
+
+    /// Reads the first `max` of the skipped jobs at these offsets to which a poll would return.
+    fn read_skipped(&self, id: u32, offsets: Range<u64>, max: usize) -> Result<Vec<JobReport>> {
+        let mut jobs = Vec::new();
+        let mut from = offsets.start;
+        while jobs.len() < max && from < offsets.end {
+            if self.has_lasting_damage(id, from) {
+                from += 1;
+                continue;
+            }
+            let mut found =
+                self.read_jobs(id, JobState::Ready, from..offsets.end, max - jobs.len())?;
+            let offset_of = |job: &JobReport| job.queue_offset.expect("it is in a queue").get();
+            from = found.last().map_or(offsets.end, |last| offset_of(last) + 1);
+            found.retain(|job| !self.has_lasting_damage(id, offset_of(job)));
+            jobs.append(&mut found);
+        }
+        Ok(jobs)
+    }
+
+    /// See [`has_lasting_damage`]. Of a moved job, the copy counts.
+    fn has_lasting_damage(&self, id: u32, offset: u64) -> bool {
+        let original = || Some((self.engine.queues().find(self.topic, id)?, offset));
+        let place = self.copy_of(id, offset).or_else(original);
+        place.is_some_and(|(queue, offset)| has_lasting_damage(self.engine, &queue, offset))
     }
 
     /// Reads the first `max` jobs at these offsets of a queue.
@@ -476,7 +502,8 @@ impl CursorView<'_> {
         let mut jobs = Vec::new();
         let mut from = QueueOffset::new(offsets.start);
         while jobs.len() < max && from.get() < offsets.end {
-            let limits = ReadLimits::new().max_messages(max - jobs.len());
+            let left = usize::try_from(offsets.end - from.get()).unwrap_or(usize::MAX);
+            let limits = ReadLimits::new().max_messages(left.min(max - jobs.len()));
             let batch = match self.read(id, from, limits) {
                 Ok(batch) => batch,
                 Err(error) => {
@@ -561,20 +588,25 @@ fn subtract(counts: &mut JobCounts, lost: JobCounts) {
 }
 
 /// Returns those of the moved messages whose originals the queue lacks. In a backup, these were
-/// appended and moved between two updates.
-pub fn sum_of_only_copied(engine: &Engine, queue: &ConsumeQueue, moved: &[Piece]) -> Result<Sum> {
+/// appended and moved between two updates. `sum_of` adds up the messages of a queue that count.
+pub fn sum_of_only_copied(
+    engine: &Engine,
+    queue: &ConsumeQueue,
+    moved: &[Piece],
+    sum_of: fn(&Engine, &ConsumeQueue, Range<u64>) -> Result<Sum>,
+) -> Result<Sum> {
     let mut sum = Sum::default();
     let min = queue.bounds().min.get();
     for piece in moved {
         let Some((copies, offsets)) = copies(engine).zip(piece.copies()) else { continue };
         let Range { start, end } = piece.offsets;
-        let originals = Sum::of(engine, queue, min.clamp(start, end)..end)?.messages;
+        let originals = sum_of(engine, queue, min.clamp(start, end)..end)?.messages;
         if originals == 0 {
-            sum = sum.plus(Sum::of(engine, &copies, offsets)?);
+            sum = sum.plus(sum_of(engine, &copies, offsets)?);
         } else if originals < end - start {
             for (offset, copy) in (start..end).zip(offsets) {
-                if offset < min || Sum::of(engine, queue, offset..offset + 1)?.messages == 0 {
-                    sum = sum.plus(Sum::of(engine, &copies, copy..copy + 1)?);
+                if offset < min || sum_of(engine, queue, offset..offset + 1)?.messages == 0 {
+                    sum = sum.plus(sum_of(engine, &copies, copy..copy + 1)?);
                 }
             }
         }

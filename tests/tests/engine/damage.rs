@@ -408,6 +408,26 @@ fn an_unordered_cursor_passes_a_bad_sector_and_gets_its_jobs_when_it_recovers() 
 }
 
 #[test]
+fn skipped_jobs_are_neither_counted_nor_read_for_a_list_once_their_damage_lasts() {
+    let subject = Subject::new();
+    let touched = subject.spoil_sector(3);
+    let cursor = subject.cursor(CursorOptions::new());
+    consume(&cursor).unwrap();
+    let ready = || {
+        let listed = subject.store.jobs(TOPIC, cursor.name(), JobState::Ready, 100).unwrap();
+        (subject.store.job_counts(TOPIC, cursor.name()).unwrap().ready, listed.len())
+    };
+    for _ in 0..4 {
+        subject.probe_after(HOUR_MS / 2);
+    }
+    // The store does not know yet that the sector can be read.
+    subject.machine.end_faults();
+    assert_eq!(ready(), (0, 0));
+    subject.probe_after(24 * HOUR_MS);
+    assert_eq!(ready(), (touched.len() as u64, touched.len()));
+}
+
+#[test]
 fn a_cursor_with_a_condition_passes_a_bad_sector() {
     let subject = Subject::new();
     let touched = subject.spoil_sector(3);

@@ -12,6 +12,7 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::report::DirectoryReport;
 use spanlog::{Durability, Error, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation};
+use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
     self, QUEUES, ROOT, TOPIC, append, bare_options, check, open, try_append,
 };
@@ -486,5 +487,29 @@ fn a_shortage_during_failover_poisons_nothing() {
                 check(&open(&disk, options.clone()).unwrap(), 0..6);
             }
         }
+    }
+}
+
+/// The removed disk is dead, but its segment is still cached.
+#[test]
+fn a_removal_gives_up_no_readable_segment_because_its_copy_has_failed() {
+    for operation in [Operation::Create, Operation::Sync, Operation::Link] {
+        let machine = Machine::default();
+        let store = machine.open(small_store::options());
+        append(&store, 0..35);
+        store.flush().unwrap();
+        check(&store, 0..35);
+        let dead = vec![PathBuf::from("/d0")];
+        let conditions =
+            Conditions { failing: dead.clone(), shut_down: dead, ..Conditions::default() };
+        machine.disk.set_conditions(conditions);
+        machine.probe_after(&store, 1000);
+        let operation = Some(operation);
+        machine.disk.fail(Fault { operation, nth: 1, failure: Failure::Io, persistent: true });
+        store.remove_directory("/d0").unwrap_err();
+        machine.disk.heal();
+        machine.probe_after(&store, 60_000);
+        store.remove_directory("/d0").unwrap();
+        check(&store, 0..35);
     }
 }

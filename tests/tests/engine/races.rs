@@ -43,8 +43,8 @@ pub fn interruptible_disk(machine: &Machine) -> Arc<FaultDisk> {
     Arc::new(disk)
 }
 
-/// Runs `work`, and `action` before its call number `nth` of an [`interruptible_disk`], counted from
-/// 0. Returns false if it makes fewer calls.
+/// Runs `work`, and `action` before its `nth` call of an [`interruptible_disk`], counted from 0.
+/// Returns false if it makes fewer calls.
 pub fn interrupt_call(nth: u32, action: impl Fn() + 'static, work: impl FnOnce()) -> bool {
     let calls = Rc::new(Cell::new(0));
     let counted = Rc::clone(&calls);

@@ -226,8 +226,7 @@ fn a_lookup_does_not_wait_for_a_scrub_that_waits_for_a_frozen_root() {
         assert!(store.scrub_progress().unwrap().remaining_bytes > 0);
         assert_eq!(store.query(TOPIC, "key", &KeyQuery::new()).unwrap().len(), 1);
     });
-    store.run(Task::Scrub).unwrap();
-    assert_eq!(store.scrub_progress().unwrap().remaining_bytes, 0);
+    assert_eq!(store.scrub().unwrap().remaining_bytes, 0);
 }
 
 /// The write happens at the thaw, and recovery applies the later record of the log on top of it.

@@ -247,7 +247,7 @@ impl Allocator {
     /// `force`, so that the segment causes no deletion.
     ///
     /// # Errors
-    /// Also `Offline` if the directories with room do not answer.
+    /// Also `Offline` if the directories that had room are.
     pub(crate) fn create_below_force(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
         let len = self.segment_limit().max(used);
         let mut candidates = self.candidates(base, Limit::Refuse);
@@ -257,9 +257,9 @@ impl Allocator {
         }
         for directory in self.drives.all() {
             if let Some(drive) = self.drives.drive(directory.id)
-                && drive.is_busy()
+                && !drive.is_ready()
                 && directory.has_writing_role()
-                && directory.has_room(len)
+                && directory.had_room
             {
                 return Err(drive.offline_error());
             }

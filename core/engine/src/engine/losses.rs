@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::base::ranges::joined;
 use crate::base::sync::MutexGuard;
-use crate::base::watermark::Published;
 use crate::directory::{ChangeGuard, check_present, misleading_file};
 use crate::disk::Disk;
 use crate::engine::Engine;
@@ -19,7 +18,7 @@ use crate::files::{LOSSES, is_unreadable, private_dir};
 use crate::index::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill, backfill_end, restore};
 use crate::index::missing::KnownLosses;
-use crate::log::{LogState, Scan, end_incomplete_segment, renew_placeholder};
+use crate::log::{LogState, end_incomplete_segment, renew_placeholder};
 
 /// A set of offsets of several queues: the end of each run, by queue and start.
 #[derive(Debug, Default)]
@@ -362,13 +361,10 @@ fn keep_messages_in(
     range: &mut MissingRange,
 ) -> Result<()> {
     let mut ends = BTreeMap::new();
-    let mut scan = Scan::new(engine.log.snapshot(), first.start);
-    scan.set_limit(Published::until(first.end));
-    scan.run(&mut |view| {
+    engine.log.walk(first.clone(), &mut |view| {
         if view.has_index_entry() {
             ends.insert((view.topic().to_owned(), view.queue()), view.queue_offset().get() + 1);
         }
-        Ok(())
     })?;
     range.runs.retain_mut(|(name, offsets)| {
         offsets.end = offsets.end.min(ends.get(&**name).copied().unwrap_or(0));

@@ -84,7 +84,7 @@ pub use watermarks_file::WatermarksFile;
 pub(crate) use appender::Appender;
 pub(crate) use ceilings::{Ceiling, WrittenBy};
 pub(crate) use commit_log::Recovered;
-pub(crate) use copy::{CopyError, SegmentCopy, write_and_compare};
+pub(crate) use copy::{CopyError, CopyResult, SegmentCopy, write_and_compare};
 pub(crate) use damage::{MAX_PAUSE_MS, REST_FACTOR, Witness};
 pub(crate) use evacuate::leave_slow_disk;
 pub(crate) use examine::{

@@ -29,7 +29,9 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::index::consume_queue::IndexEntry;
-use crate::log::{BadSectors, CopyError, LogState, Purpose, Scan, SegmentCopy, is_following};
+use crate::log::{
+    BadSectors, CopyError, CopyResult, LogState, Purpose, Scan, SegmentCopy, is_following,
+};
 use crate::maintenance::cleaner::{forget_key_files, remove_key_files};
 use crate::maintenance::loss::report::report_losses;
 use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
@@ -176,19 +178,16 @@ impl DirectoryRemoval<'_> {
                 continue;
             }
             let Some(used_end) = self.readable_end(&segment)? else { continue };
-            // The segment is still readable, so nothing has to be lost.
-            let refuse =
-                |error: Error| error.with_advice("add a directory for the readable segments");
-            engine.directories.probe();
-            let used = used_end - segment.base();
-            let allocator = engine.directories.allocator();
-            let target = allocator.create_below_force(segment.base(), used).map_err(refuse)?;
-            match self.copy_segment(&segment, &target, used_end) {
+            match self.copy_segment(&segment, used_end) {
                 Ok(()) => log::info!("saved the segment {}", segment.path().display()),
-                Err(error) if !directory.is_missing() || error.kind() == ErrorKind::Full => {
-                    return Err(refuse(error));
+                Err(CopyError::Source(error)) if directory.is_missing() && !is_shortage(&error) => {
+                    log::warn!("cannot save {}: {error}", segment.path().display());
                 }
-                Err(error) => log::warn!("cannot save {}: {error}", segment.path().display()),
+                // The segment is still readable, so nothing has to be lost.
+                Err(error) => {
+                    let advice = "add a directory for the readable segments";
+                    return Err(error.into_error().with_advice(advice));
+                }
             }
         }
         Ok(())
@@ -238,37 +237,33 @@ impl DirectoryRemoval<'_> {
             scan_to_padding(segment, from)
         };
         match outcome {
-            // This says nothing about the segment.
-            Err(error) if error.kind() == ErrorKind::Full || is_out_of_resources(&error) => {
-                Err(error)
-            }
+            Err(error) if is_shortage(&error) => Err(error),
             outcome => Ok(outcome.unwrap_or(None)),
         }
     }
 
-    /// Replaces a segment that is readable up to `used_end` by a copy in the new file `target`.
-    fn copy_segment(
-        &self,
-        segment: &Arc<Segment>,
-        target: &Arc<Segment>,
-        used_end: Position,
-    ) -> Result<()> {
+    /// Replaces a segment that is readable up to `used_end` by a copy in another directory.
+    fn copy_segment(&self, segment: &Arc<Segment>, used_end: Position) -> CopyResult<()> {
         let engine = self.engine;
-        let mut copy = SegmentCopy::new(Arc::clone(segment), Arc::clone(target));
+        engine.directories.probe();
+        let used = used_end - segment.base();
+        let created = engine.directories.allocator().create_below_force(segment.base(), used);
+        let target = created.map_err(CopyError::Target)?;
+        let mut copy = SegmentCopy::new(Arc::clone(segment), Arc::clone(&target));
         if let Some(prefix) = engine.log.snapshot().prefix_at(segment.base()) {
-            copy.omit(prefix, &engine.log).map_err(CopyError::into_error)?;
+            copy.omit(prefix, &engine.log)?;
         }
-        let mut source = Leaving::new(engine.directories.drives(), segment, None);
-        copy.copy_to(&mut source, used_end).map_err(CopyError::into_error)?;
-        let file = target.file()?;
-        file.sync()?;
+        let drives = engine.directories.drives();
+        copy.copy_to(&mut Leaving::new(drives, segment, None), used_end)?;
+        let file = target.file().map_err(CopyError::Target)?;
+        file.sync().map_err(CopyError::Target)?;
         // The check has to read what the device has.
         file.drop_cache(0..target.len_bytes());
-        copy.verify_records(segment.end()).map_err(CopyError::into_error)?;
-        engine.directories.drives().link_durably(target)?;
-        if !engine.log.install(target, Some(segment)) {
+        copy.verify_records(segment.end())?;
+        drives.link_durably(&target).map_err(CopyError::Target)?;
+        if !engine.log.install(&target, Some(segment)) {
             // Retention has deleted the segment meanwhile.
-            engine.directories.drives().remove_file(target)?;
+            drives.remove_file(&target).map_err(CopyError::Target)?;
         }
         Ok(())
     }
@@ -320,6 +315,11 @@ impl DirectoryRemoval<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns true if the `error` of a read says nothing about its segment.
+fn is_shortage(error: &Error) -> bool {
+    error.kind() == ErrorKind::Full || is_out_of_resources(error)
 }
 
 /// Returns true if a directory other than `id` has segments that are not known.

@@ -201,13 +201,13 @@ fn the_end_of_a_backfill_takes_the_messages_of_an_interrupted_restore_off_the_li
     check(&store, 0..3 * MESSAGES);
 }
 
+/// They are the first ones of their queues, so only the earlier list of losses shows them.
 #[test]
 fn a_reader_finds_the_messages_of_a_restore_that_runs_during_its_refresh() {
     for nth in 0.. {
         let machine = Machine::default();
-        let store = abandon(&machine, create(&machine, MESSAGES), Path::new(DIRS[1]));
+        let store = abandon(&machine, create(&machine, MESSAGES), Path::new(DIRS[0]));
         let reader = open_rebuilding_on(&machine, &interruptible_disk(&machine));
-        store.restore("/old").unwrap();
         let writer = store.clone();
         let restore = move || drop(writer.restore("/backup").unwrap());
         if !interrupt_call(nth, restore, || _ = reader.refresh().unwrap()) {

@@ -631,25 +631,32 @@ fn a_backup_learns_of_a_topic_that_was_forgotten_during_its_last_update() {
     }
 }
 
-/// Seed 912317105771. The reader has to skip segments again while it learns their offsets.
+/// Seed 912317105771. A backup would take a topic that its source lacks for deleted.
 #[test]
-fn a_backup_succeeds_although_retention_overtakes_its_reader_twice() {
+fn a_refresh_learns_all_topics_although_retention_overtakes_it_twice() {
+    let mut overtaken = 0;
     for nth in 0.. {
         let machine = Machine::with_limits(LIMITS);
         let store = machine.open(bare_options());
-        forget_deleted(&store);
+        put(&store, "early");
         let reader = open(&interruptible_disk(&machine), bare_options().read_only(true)).unwrap();
         pass_log(&store);
-        let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+        let end = store.watermarks().unwrap().appended;
         let overtake = move || {
             fill_segment(&store);
+            put(&store, "late");
             pass_log(&store);
         };
-        if !interrupt_call(nth, overtake, || copy(&reader, &backup).unwrap()) {
-            assert!(nth > 10, "only {nth} calls were interrupted");
+        if !interrupt_call(nth, overtake, || _ = reader.refresh().unwrap()) {
             break;
         }
+        if reader.watermarks().unwrap().start > end {
+            overtaken += 1;
+            let bounds = reader.bounds("late", 0).unwrap().unwrap_or_default();
+            assert_eq!(bounds.max.get(), 1, "call {nth}");
+        }
     }
+    assert!(overtaken > 0);
 }
 
 /// Seed 17017328. The list of deleted topics that a reader has last seen says nothing about the

@@ -201,12 +201,15 @@ fn the_end_of_a_backfill_takes_the_messages_of_an_interrupted_restore_off_the_li
     check(&store, 0..3 * MESSAGES);
 }
 
-/// They are the first ones of their queues, so only the earlier list of losses shows them.
+/// They are the first ones of their queues.
 #[test]
 fn a_reader_finds_the_messages_of_a_restore_that_runs_during_its_refresh() {
     for nth in 0.. {
         let machine = Machine::default();
-        let store = abandon(&machine, create(&machine, MESSAGES), Path::new(DIRS[0]));
+        let store = create(&machine, MESSAGES);
+        store.trim(Position::new(4096)).unwrap();
+        let expected = survivors(&store).numbers;
+        let store = abandon(&machine, store, Path::new(DIRS[1]));
         let reader = open_rebuilding_on(&machine, &interruptible_disk(&machine));
         let writer = store.clone();
         let restore = move || drop(writer.restore("/backup").unwrap());
@@ -215,7 +218,7 @@ fn a_reader_finds_the_messages_of_a_restore_that_runs_during_its_refresh() {
             break;
         }
         reader.refresh().unwrap();
-        check(&reader, 0..MESSAGES);
+        assert_eq!(survivors(&reader).numbers, expected, "call {nth}");
     }
 }
 

@@ -210,16 +210,21 @@ fn a_checkpoint_waits_for_a_frozen_root_before_it_writes_a_queue() {
     assert!(!were_frozen.is_empty() && !were_frozen.contains(&true), "{were_frozen:?}");
 }
 
-/// Seed 617222468151. The scrub writes the slots of the key index with a lock that lookups need.
+/// Seed 617222468151. It writes the changed slots with a lock that lookups need.
 #[test]
-fn a_lookup_does_not_wait_for_a_scrub_that_waits_for_a_frozen_root() {
+fn a_scrub_waits_for_a_frozen_root_before_it_locks_the_key_index() {
     let machine = Machine::default();
     let scheduler = machine.schedule();
     let store = machine.open(options());
     store.append_durable(&Message::new(TOPIC, 0, b"").keys(&["key"])).unwrap();
+    store.wait_indexed().unwrap();
     store.wait_keys_indexed().unwrap();
-    store.run(Task::Scrub).unwrap();
-    machine.clock.advance(40 * 86_400_000);
+    // The second step begins a pass, and all of that is due afterwards.
+    for _ in 0..2 {
+        store.run(Task::Scrub).unwrap();
+        machine.clock.advance(40 * 86_400_000);
+    }
+    assert!(store.scrub_progress().unwrap().total_bytes > 0);
     while_frozen(&machine, &scheduler, || {
         store.run(Task::Scrub).unwrap();
         scheduler.run_ready();

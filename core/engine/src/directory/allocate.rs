@@ -247,7 +247,7 @@ impl Allocator {
     /// `force`, so that the segment causes no deletion.
     ///
     /// # Errors
-    /// Also `Offline` if the directories that had room are.
+    /// Also `Offline` if no other directory has room, and one that may have is.
     pub(crate) fn create_below_force(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
         let len = self.segment_limit().max(used);
         let mut candidates = self.candidates(base, Limit::Refuse);
@@ -259,7 +259,6 @@ impl Allocator {
             if let Some(drive) = self.drives.drive(directory.id)
                 && !drive.is_ready()
                 && directory.has_writing_role()
-                && directory.had_room
             {
                 return Err(drive.offline_error());
             }

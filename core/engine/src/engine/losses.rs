@@ -361,11 +361,14 @@ fn keep_messages_in(
     range: &mut MissingRange,
 ) -> Result<()> {
     let mut ends = BTreeMap::new();
-    engine.log.walk(first.clone(), &mut |view| {
+    let skipped = engine.log.walk(first.clone(), &mut |view| {
         if view.has_index_entry() {
             ends.insert((view.topic().to_owned(), view.queue()), view.queue_offset().get() + 1);
         }
     })?;
+    if let Some(error) = skipped.into_iter().find(|error| error.kind() == ErrorKind::Offline) {
+        return Err(error);
+    }
     range.runs.retain_mut(|(name, offsets)| {
         offsets.end = offsets.end.min(ends.get(&**name).copied().unwrap_or(0));
         !offsets.is_empty()

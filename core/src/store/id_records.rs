@@ -6,7 +6,7 @@ use std::ops::Range;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::append::Receipt;
-use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::last_deleted_position;
 use spanlog_engine::record::{MessageView, property};
 
@@ -66,33 +66,7 @@ pub fn read_ids(
             visit(key(topic, id), Entry { record, time_ms });
         }
     };
-    let directories = engine.directories();
-    let mut offline = Vec::new();
-    let snapshot = engine.log().snapshot();
-    for segment in snapshot.overlapping(range.clone()) {
-        let part = range.start.max(segment.base())..range.end.min(segment.end());
-        if directories.drives().hangs(segment.directory()) {
-            offline.push(part);
-            continue;
-        }
-        let walked = engine.log().walk(part.clone(), &mut visit_record);
-        if let Ok(skipped) = &walked
-            && skipped.iter().all(|error| error.kind() != ErrorKind::Offline)
-        {
-            continue;
-        }
-        if directories.is_readable(segment.directory()) {
-            // This may be the first sign of the failure.
-            directories.probe();
-        }
-        if directories.is_readable(segment.directory()) {
-            // The disk works, so only the ids in its bad sectors are missing.
-            walked?;
-            continue;
-        }
-        log::debug!("cannot read the ids of the segment at {}", segment.base());
-        offline.push(part);
-    }
+    let (_, offline) = engine.log().walk_working_disks(range, &mut visit_record)?;
     Ok(offline)
 }
 

@@ -10,9 +10,12 @@ use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{ErrorKind, Message, Options, Receipt, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
     NOW_MS, ROOT, TOPIC, append, bare_options, open, open_at, options,
 };
+
+use crate::active_disk::active_directory;
 
 const WINDOW_MS: i64 = 600_000;
 
@@ -118,6 +121,30 @@ fn the_first_append_with_an_id_does_not_need_to_index_a_dead_disk() {
         assert!(!put(&store, "new").is_duplicate);
         assert!(put(&store, "new").is_duplicate);
     }
+}
+
+/// Seed 700100201094. Each lookup reads what the key index has passed, with the segments between.
+#[test]
+fn a_new_id_is_accepted_although_a_disk_dies_while_another_one_is_missing() {
+    let machine = Machine::with_limits(Limits { recent_ids: 4, ..Limits::DEFAULT });
+    let store = machine.open(options());
+    for number in 0..100 {
+        put(&store, &format!("old {number}"));
+    }
+    let active = active_directory(&store);
+    let mut others = DIRS.into_iter().map(PathBuf::from).filter(|dir| *dir != active);
+    store.close().unwrap();
+    machine.mem.lose(&Path::new(ROOT).join("index"));
+    let missing = Conditions { unmounted: others.next(), ..Conditions::default() };
+    machine.disk.set_conditions(missing.clone());
+    let store = machine.open(bare_options());
+    assert!(!put(&store, "first").is_duplicate);
+    store.run(Task::Index).unwrap();
+    let failing = Vec::from_iter(others.next());
+    let shut_down = failing.clone();
+    machine.disk.set_conditions(Conditions { failing, shut_down, is_evicted: true, ..missing });
+    assert!(!put(&store, "second").is_duplicate);
+    assert!(put(&store, "second").is_duplicate);
 }
 
 #[test]

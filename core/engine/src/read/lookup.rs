@@ -260,14 +260,19 @@ impl<'a> Finder<'a> {
         let mut found = VecDeque::new();
         // Otherwise all appends with an id would fail until the directory is back.
         let may_be_offline = self.goal == Goal::Ids && range.end <= self.engine.keys.skipped().end;
-        let errors = self.engine.log.walk(range, &mut |view| {
+        let mut visit = |view: &MessageView<'_>| {
             if self.is_found(view) {
                 found.push_back(view.position());
                 if found.len() > remaining {
                     found.pop_front();
                 }
             }
-        })?;
+        };
+        let errors = if may_be_offline {
+            self.engine.log.walk_working_disks(range, &mut visit)?.0
+        } else {
+            self.engine.log.walk(range, &mut visit)?
+        };
         for error in errors {
             if skipped_sectors(&self.engine.log, &error).is_some() {
                 self.pass_damage(error)?;

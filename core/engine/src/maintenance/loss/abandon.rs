@@ -260,7 +260,8 @@ impl DirectoryRemoval<'_> {
         // The check has to read what the device has.
         file.drop_cache(0..target.len_bytes());
         // The records of the source were valid a moment ago.
-        copy.verify_records(segment.end()).map_err(|error| CopyError::Target(error.into_error()))?;
+        copy.verify_records(segment.end())
+            .map_err(|error| CopyError::Target(error.into_error()))?;
         drives.link_durably(&target).map_err(CopyError::Target)?;
         if !engine.log.install(&target, Some(segment)) {
             // Retention has deleted the segment meanwhile.

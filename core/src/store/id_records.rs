@@ -8,6 +8,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::append::Receipt;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::last_deleted_position;
+use spanlog_engine::log::walk_working_disks;
 use spanlog_engine::record::{MessageView, property};
 
 /// A hash of a topic and an id. It is so long that no two are equal.
@@ -66,7 +67,7 @@ pub fn read_ids(
             visit(key(topic, id), Entry { record, time_ms });
         }
     };
-    let (_, offline) = engine.log().walk_working_disks(range, &mut visit_record)?;
+    let (_, offline) = walk_working_disks(engine.log(), range, &mut visit_record)?;
     Ok(offline)
 }
 

@@ -247,7 +247,7 @@ impl Allocator {
     /// `force`, so that the segment causes no deletion.
     ///
     /// # Errors
-    /// Also `Offline` if no other directory has room, and one that may have is.
+    /// `Offline` instead of `Full` if a directory that might have room is offline.
     pub(crate) fn create_below_force(&self, base: Position, used: u64) -> Result<Arc<Segment>> {
         let len = self.segment_limit().max(used);
         let mut candidates = self.candidates(base, Limit::Refuse);

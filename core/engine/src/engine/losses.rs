@@ -366,8 +366,12 @@ fn keep_messages_in(
             ends.insert((view.topic().to_owned(), view.queue()), view.queue_offset().get() + 1);
         }
     })?;
-    if let Some(error) = skipped.into_iter().find(|error| error.kind() == ErrorKind::Offline) {
-        return Err(error);
+    let gaps = lost_gaps(engine);
+    for error in skipped {
+        let start = Position::new(error.range().unwrap_or_default().start);
+        if error.kind() == ErrorKind::Offline && !gaps.iter().any(|gap| gap.contains(&start)) {
+            return Err(error);
+        }
     }
     range.runs.retain_mut(|(name, offsets)| {
         offsets.end = offsets.end.min(ends.get(&**name).copied().unwrap_or(0));

@@ -103,5 +103,5 @@ pub(crate) use scrubbed::{EntryName, EntryState, sum_lengths};
 pub(crate) use seal::{Sealed, seal, seal_copy};
 pub(crate) use sectors::{SPOILED_HEAD, Sectors, list_bases};
 pub(crate) use tail::WritePath;
-pub use walk::skipped_sectors;
 pub(crate) use walk::{Chunk, corrupt_at, walk_chunk_in};
+pub use walk::{skipped_sectors, walk_working_disks};

@@ -79,41 +79,6 @@ impl Log {
         Ok(skipped)
     }
 
-    /// Like [`Log::walk`], but also passes the segments whose disk hangs or is dead, and returns
-    /// their parts of `range` too. It does not report gaps between segments.
-    pub fn walk_working_disks(
-        &self,
-        range: Range<Position>,
-        visit: &mut dyn FnMut(&MessageView<'_>),
-    ) -> Result<(Vec<Error>, Vec<Range<Position>>)> {
-        let directories = &self.directories;
-        let mut skipped = Vec::new();
-        let mut offline = Vec::new();
-        for segment in self.snapshot().overlapping(range.clone()) {
-            let part = range.start.max(segment.base())..range.end.min(segment.end());
-            if directories.drives().hangs(segment.directory()) {
-                offline.push(part);
-                continue;
-            }
-            let walked = self.walk(part.clone(), visit);
-            let has_failed = match &walked {
-                Ok(errors) => errors.iter().any(|error| error.kind() == ErrorKind::Offline),
-                Err(_) => true,
-            };
-            if has_failed && directories.is_readable(segment.directory()) {
-                // This may be the first sign of the failure.
-                directories.probe();
-            }
-            if has_failed && !directories.is_readable(segment.directory()) {
-                log::debug!("passing the segment at {}, whose disk has failed", segment.base());
-                offline.push(part);
-            } else {
-                skipped.extend(walked?);
-            }
-        }
-        Ok((skipped, offline))
-    }
-
     /// Returns the position after the range that `error` reports at `position`, where records may
     /// continue. Returns `None` if the error is of another kind.
     pub(crate) fn resume_after(
@@ -147,6 +112,41 @@ impl Log {
         let chunks: Vec<_> = starts.map(|start| start..end.min(start + CHUNK_BYTES)).collect();
         Ok(search(segment, &chunks)?.unwrap_or(position + left))
     }
+}
+
+/// Like [`Log::walk`], but also passes the segments whose disk hangs or is dead, and returns
+/// their parts of `range` too. It does not report gaps between segments.
+pub fn walk_working_disks(
+    log: &Log,
+    range: Range<Position>,
+    visit: &mut dyn FnMut(&MessageView<'_>),
+) -> Result<(Vec<Error>, Vec<Range<Position>>)> {
+    let directories = &log.directories;
+    let mut skipped = Vec::new();
+    let mut offline = Vec::new();
+    for segment in log.snapshot().overlapping(range.clone()) {
+        let part = range.start.max(segment.base())..range.end.min(segment.end());
+        if directories.drives().hangs(segment.directory()) {
+            offline.push(part);
+            continue;
+        }
+        let walked = log.walk(part.clone(), visit);
+        let has_failed = match &walked {
+            Ok(errors) => errors.iter().any(|error| error.kind() == ErrorKind::Offline),
+            Err(_) => true,
+        };
+        if has_failed && directories.is_readable(segment.directory()) {
+            // This may be the first sign of the failure.
+            directories.probe();
+        }
+        if has_failed && !directories.is_readable(segment.directory()) {
+            log::debug!("passing the segment at {}, whose disk has failed", segment.base());
+            offline.push(part);
+        } else {
+            skipped.extend(walked?);
+        }
+    }
+    Ok((skipped, offline))
 }
 
 /// Like [`Log::walk_chunk`], for the records in `range`. Requires: none crosses its end.

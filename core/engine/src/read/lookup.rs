@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
-use crate::disk::is_out_of_resources;
+use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, read_catalogue};
 use crate::engine::damage::{is_key_file_damaged, is_lasting_damage};
@@ -16,7 +16,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
 use crate::index::consume_queue::is_hidden;
 use crate::index::key_index::{IndexFile, KeyChain, KeyKind, Source, hash_record};
-use crate::log::{confirm_damage, corrupt_at, is_damage_at, skipped_sectors};
+use crate::log::{confirm_damage, corrupt_at, is_damage_at, skipped_sectors, walk_working_disks};
 use crate::options::OnDamage;
 use crate::read::{Batch, ReadStatus};
 use crate::record::{MessageView, parse_offset_id};
@@ -261,17 +261,20 @@ impl<'a> Finder<'a> {
         // Otherwise all appends with an id would fail until the directory is back.
         let may_be_offline = self.goal == Goal::Ids && range.end <= self.engine.keys.skipped().end;
         let mut visit = |view: &MessageView<'_>| {
-            if self.is_found(view) {
+            // A second walk visits the first records again.
+            if self.is_found(view) && found.back().is_none_or(|last| *last < view.position()) {
                 found.push_back(view.position());
                 if found.len() > remaining {
                     found.pop_front();
                 }
             }
         };
-        let errors = if may_be_offline {
-            self.engine.log.walk_working_disks(range, &mut visit)?.0
-        } else {
-            self.engine.log.walk(range, &mut visit)?
+        let log = &self.engine.log;
+        let errors = match log.walk(range.clone(), &mut visit) {
+            Err(error) if may_be_offline && is_device_error(&error) => {
+                walk_working_disks(log, range, &mut visit)?.0
+            }
+            errors => errors?,
         };
         for error in errors {
             if skipped_sectors(&self.engine.log, &error).is_some() {

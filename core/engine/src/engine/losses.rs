@@ -368,8 +368,9 @@ fn keep_messages_in(
     })?;
     let gaps = lost_gaps(engine);
     for error in skipped {
-        let start = Position::new(error.range().unwrap_or_default().start);
-        if error.kind() == ErrorKind::Offline && !gaps.iter().any(|gap| gap.contains(&start)) {
+        let Range { start, end } = error.range().unwrap_or(0..u64::MAX);
+        let unread = Position::new(start).max(first.start)..Position::new(end.min(first.end.get()));
+        if error.kind() == ErrorKind::Offline && !without(&[unread], &gaps).is_empty() {
             return Err(error);
         }
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::disk::is_device_error;
+use crate::disk::{is_device_error, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentList;
 use crate::log::damage::{DamageCause, DamagedRange};
@@ -131,11 +131,15 @@ pub fn walk_working_disks(
             continue;
         }
         let walked = log.walk(part.clone(), visit);
-        let has_failed = match &walked {
-            Ok(errors) => errors.iter().any(|error| error.kind() == ErrorKind::Offline),
-            Err(_) => true,
+        let (has_failed, is_new) = match &walked {
+            Ok(errors) => {
+                let mut offline = errors.iter().filter(|error| error.kind() == ErrorKind::Offline);
+                (offline.clone().count() > 0, offline.any(|error| !is_known_gap(log, error)))
+            }
+            Err(error) if is_out_of_resources(error) => (false, false),
+            Err(_) => (true, true),
         };
-        if has_failed && directories.is_readable(segment.directory()) {
+        if is_new && directories.is_readable(segment.directory()) {
             // This may be the first sign of the failure.
             directories.probe();
         }
@@ -147,6 +151,13 @@ pub fn walk_working_disks(
         }
     }
     Ok((skipped, offline))
+}
+
+/// Returns true if `error` is about a range that has no file, or is listed as damaged.
+fn is_known_gap(log: &Log, error: &Error) -> bool {
+    let Some(range) = error.range() else { return false };
+    let start = Position::new(range.start);
+    log.snapshot().file_at(start).is_none() || log.damage.find(start).is_some()
 }
 
 /// Like [`Log::walk_chunk`], for the records in `range`. Requires: none crosses its end.

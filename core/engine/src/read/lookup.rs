@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
-use crate::disk::{is_device_error, is_out_of_resources};
+use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, read_catalogue};
 use crate::engine::damage::{is_key_file_damaged, is_lasting_damage};
@@ -261,8 +261,7 @@ impl<'a> Finder<'a> {
         // Otherwise all appends with an id would fail until the directory is back.
         let may_be_offline = self.goal == Goal::Ids && range.end <= self.engine.keys.skipped().end;
         let mut visit = |view: &MessageView<'_>| {
-            // A second walk visits the first records again.
-            if self.is_found(view) && found.back().is_none_or(|last| *last < view.position()) {
+            if self.is_found(view) {
                 found.push_back(view.position());
                 if found.len() > remaining {
                     found.pop_front();
@@ -270,11 +269,10 @@ impl<'a> Finder<'a> {
             }
         };
         let log = &self.engine.log;
-        let errors = match log.walk(range.clone(), &mut visit) {
-            Err(error) if may_be_offline && is_device_error(&error) => {
-                walk_working_disks(log, range, &mut visit)?.0
-            }
-            errors => errors?,
+        let errors = if may_be_offline {
+            walk_working_disks(log, range, &mut visit)?.0
+        } else {
+            log.walk(range, &mut visit)?
         };
         for error in errors {
             if skipped_sectors(&self.engine.log, &error).is_some() {

@@ -252,8 +252,8 @@ impl Window {
         for at in (0..self.offline.len()).rev() {
             let range = self.offline[at].clone();
             let snapshot = engine.log().snapshot();
-            let segment = snapshot.find(range.start);
-            if segment.is_none_or(|segment| engine.directories().is_readable(segment.directory())) {
+            let file = snapshot.file_at(range.start);
+            if file.is_none_or(|(file, _)| engine.directories().is_readable(file.directory())) {
                 self.read(engine, range)?;
                 self.offline.swap_remove(at);
                 has_returned = true;

@@ -114,8 +114,8 @@ impl Log {
     }
 }
 
-/// Like [`Log::walk`], but also passes the segments whose disk hangs or is dead, and returns
-/// their parts of `range` too. It does not report gaps between segments.
+/// Like [`Log::walk`], but also passes the files whose disk hangs or is dead, and returns their
+/// parts of `range` too. It does not report gaps between files.
 pub fn walk_working_disks(
     log: &Log,
     range: Range<Position>,
@@ -124,8 +124,8 @@ pub fn walk_working_disks(
     let directories = &log.directories;
     let mut skipped = Vec::new();
     let mut offline = Vec::new();
-    for segment in log.snapshot().overlapping(range.clone()) {
-        let part = range.start.max(segment.base())..range.end.min(segment.end());
+    for (segment, offsets) in log.snapshot().files_in(&range) {
+        let part = segment.base() + offsets.start..segment.base() + offsets.end;
         if directories.drives().hangs(segment.directory()) {
             offline.push(part);
             continue;
@@ -134,7 +134,7 @@ pub fn walk_working_disks(
         let (has_failed, is_new) = match &walked {
             Ok(errors) => {
                 let mut offline = errors.iter().filter(|error| error.kind() == ErrorKind::Offline);
-                (offline.clone().count() > 0, offline.any(|error| !is_known_gap(log, error)))
+                (offline.clone().count() > 0, offline.any(|error| !is_listed(log, error)))
             }
             Err(error) if is_out_of_resources(error) => (false, false),
             Err(_) => (true, true),
@@ -153,11 +153,10 @@ pub fn walk_working_disks(
     Ok((skipped, offline))
 }
 
-/// Returns true if `error` is about a range that has no file, or is listed as damaged.
-fn is_known_gap(log: &Log, error: &Error) -> bool {
+/// Returns true if the whole range of `error` is listed as damaged.
+fn is_listed(log: &Log, error: &Error) -> bool {
     let Some(range) = error.range() else { return false };
-    let start = Position::new(range.start);
-    log.snapshot().file_at(start).is_none() || log.damage.find(start).is_some()
+    log.damage.covers(&(Position::new(range.start)..Position::new(range.end)))
 }
 
 /// Like [`Log::walk_chunk`], for the records in `range`. Requires: none crosses its end.

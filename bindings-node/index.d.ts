@@ -1004,8 +1004,8 @@ export class Store {
    *
    * They return to their queue offsets and positions, and cursors that had to skip them deliver
    * them after all. The result lists what the backup lacks; another backup may have it. An offline
-   * segment of which it has only a part is restored once its directory is removed. A full store
-   * deletes its oldest segments for newer ones, if `forcedClean` allows that.
+   * segment of which it has only a part needs {@link Store.removeAndRestore}. A full store deletes
+   * its oldest segments for newer ones, if `forcedClean` allows that.
    *
    * @param backup The root of a copy of the store or of a follower, or a directory that contains
    * copies of the segment files. It is only read, and may be in use.
@@ -1017,6 +1017,22 @@ export class Store {
    * restored so far remain; call again to continue.
    */
   restore(backup: string | URL): Promise<Restoration>;
+  /**
+   * Removes an offline directory, and restores its messages from a backup in the same call.
+   *
+   * Ordered cursors wait until it returns. So they skip only the messages that the backup lacks,
+   * which are lost as after {@link Store.removeDirectory}.
+   *
+   * @param path Path of one of the store's directories.
+   * @param backup As for {@link Store.restore}.
+   * @throws `SPANLOG_INVALID` if there is no backup, the store was opened read-only, or the
+   * directory cannot be removed.
+   * @throws `SPANLOG_FOREIGN` if the backup belongs to another store.
+   * @throws `SPANLOG_LOCKED` if another restore is running.
+   * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_OFFLINE` if a file cannot be read or written.
+   * If the directory is gone by then, {@link Store.restore} continues.
+   */
+  removeAndRestore(path: string | URL, backup: string | URL): Promise<Restoration>;
   /**
    * Makes a backup of the store, or adds what is new to an earlier one.
    *

@@ -2282,7 +2282,7 @@ SPANLOG_API spanlog_status spanlog_store_remove_directory(
  *
  * They return to their queue offsets and positions, and cursors that had to skip them deliver them
  * after all. The result lists what the backup lacks; another backup may have it. An offline
- * segment of which it has only a part is restored once its directory is removed. A full store
+ * segment of which it has only a part needs spanlog_store_remove_and_restore(). A full store
  * deletes its oldest segments for newer ones, if `forced_clean` allows that.
  *
  * Arguments:
@@ -2300,6 +2300,29 @@ SPANLOG_API spanlog_status spanlog_store_remove_directory(
  */
 SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_restore(
     spanlog_store *store, const char *backup, spanlog_report **report, spanlog_error **error);
+
+/**
+ * Removes an offline directory, and restores its messages from a backup in the same call.
+ *
+ * Ordered cursors wait until it returns. So they skip only the messages that the backup lacks,
+ * which are lost as after spanlog_store_remove_directory().
+ *
+ * Arguments:
+ * - `path`: path of one of the store's directories.
+ * - `backup`: as for spanlog_store_restore().
+ * - `report`: receives the result. Its JSON text is an object of type Restoration.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: there is no backup, the store was opened read-only, or the directory
+ *   cannot be removed.
+ * - SPANLOG_STATUS_FOREIGN: the backup belongs to another store.
+ * - SPANLOG_STATUS_LOCKED: another restore is running.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_OFFLINE: a file cannot be read or
+ *   written. If the directory is gone by then, spanlog_store_restore() continues.
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_remove_and_restore(
+    spanlog_store *store, const char *path, const char *backup, spanlog_report **report,
+    spanlog_error **error);
 
 /**
  * Makes a backup of the store, or adds what is new to an earlier one.

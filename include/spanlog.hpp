@@ -1258,6 +1258,14 @@ public:
             return spanlog_store_restore(store_.get(), detail::without_nul(backup), report, error);
         });
     }
+    /// Removes an offline directory, and restores its messages from a backup in the same call. The
+    /// result is JSON text. See spanlog_store_remove_and_restore().
+    std::string remove_and_restore(const std::string &path, const std::string &backup) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_remove_and_restore(store_.get(), detail::without_nul(path),
+                                                    detail::without_nul(backup), report, error);
+        });
+    }
     /// Makes a backup of the store, or adds what is new to an earlier one. The result is JSON text.
     /// See spanlog_store_backup().
     std::string backup(const std::string &path) {

@@ -479,6 +479,13 @@ class Store {
     return this.#callAsync('restore', { backup: toPath('backup', backup) });
   }
 
+  async removeAndRestore(path, backup) {
+    return this.#callAsync('removeAndRestore', {
+      path: toPath('path', path),
+      backup: toPath('backup', backup),
+    });
+  }
+
   async backup(path) {
     return this.#callAsync('backup', { path: toPath('path', path) });
   }

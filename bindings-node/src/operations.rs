@@ -40,6 +40,7 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("setRole", set_role),
     ("removeDirectory", remove_directory),
     ("restore", restore),
+    ("removeAndRestore", remove_and_restore),
     ("backup", backup),
     ("drain", drain),
     ("planRebalance", plan_rebalance),
@@ -184,6 +185,12 @@ fn remove_directory(store: &Store, args: &Arguments) -> Result<Value> {
 fn restore(store: &Store, args: &Arguments) -> Result<Value> {
     let backup = args.required("backup")?.text()?;
     Ok(json!(store.restore(backup)?))
+}
+
+fn remove_and_restore(store: &Store, args: &Arguments) -> Result<Value> {
+    let path = args.required("path")?.text()?;
+    let backup = args.required("backup")?.text()?;
+    Ok(json!(store.remove_and_restore(path, backup)?))
 }
 
 fn backup(store: &Store, args: &Arguments) -> Result<Value> {

@@ -522,8 +522,8 @@ impl Store {
     ///
     /// They return to their queue offsets and positions, and cursors that had to skip them deliver
     /// them after all. The result lists what the backup lacks; another backup may have it. An
-    /// offline segment of which it has only a part is restored once its directory is removed. A
-    /// full store deletes its oldest segments for newer ones, if `forced_clean` allows that.
+    /// offline segment of which it has only a part needs remove_and_restore. A full store deletes
+    /// its oldest segments for newer ones, if `forced_clean` allows that.
     ///
     /// Args:
     ///     backup: The root of a copy of the store or of a follower, or a directory that contains
@@ -546,6 +546,35 @@ impl Store {
         #[pyo3(from_py_with = arguments::backup)] backup: PathBuf,
     ) -> PyResult<Bound<'py, PyAny>> {
         reports::report(py, &self.detached(py, |store| store.restore(backup))?)
+    }
+
+    /// Removes an offline directory, and restores its messages from a backup in the same call.
+    ///
+    /// Ordered cursors wait until it returns. So they skip only the messages that the backup lacks,
+    /// which are lost as after remove_directory.
+    ///
+    /// Args:
+    ///     path: Path of one of the store's directories.
+    ///     backup: As for restore.
+    ///
+    /// Returns:
+    ///     Restoration.
+    ///
+    /// Raises:
+    ///     InvalidError: There is no backup, the store was opened read-only, or the directory
+    ///         cannot be removed.
+    ///     ForeignError: The backup belongs to another store.
+    ///     LockedError: Another restore is running.
+    ///     StorageError, FullError, OfflineError: A file cannot be read or written. If the
+    ///         directory is gone by then, restore continues.
+    ///     ClosedError: The store was closed.
+    fn remove_and_restore<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = arguments::path)] path: PathBuf,
+        #[pyo3(from_py_with = arguments::backup)] backup: PathBuf,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.detached(py, |store| store.remove_and_restore(path, backup))?)
     }
 
     /// Makes a backup of the store, or adds what is new to an earlier one.

@@ -565,8 +565,8 @@ table::operations! {
     ///
     /// They return to their queue offsets and positions, and cursors that had to skip them deliver
     /// them after all. The result lists what the backup lacks; another backup may have it. An
-    /// offline segment of which it has only a part is restored once its directory is removed. A
-    /// full store deletes its oldest segments for newer ones, if `forced_clean` allows that.
+    /// offline segment of which it has only a part needs [`Store::remove_and_restore`]. A full
+    /// store deletes its oldest segments for newer ones, if `forced_clean` allows that.
     ///
     /// # Arguments
     /// - `backup`: the root of a copy of the store or of a follower, or a directory that contains
@@ -583,6 +583,30 @@ table::operations! {
     #[sharing(long)]
     #[bindings(blocking, must_use)]
     fn restore(backup: impl AsRef<Path> as &Path) -> Restoration;
+
+    /// Removes an offline directory, and restores its messages from a backup in the same call.
+    ///
+    /// Ordered cursors wait until the restore has succeeded, or the store is reopened. So they skip
+    /// only the messages that the backup lacks, which are lost as after [`Store::remove_directory`].
+    ///
+    /// # Arguments
+    /// - `path`: path of one of the store's directories.
+    /// - `backup`: as for [`Store::restore`].
+    ///
+    /// # Errors
+    /// - `Invalid`: there is no backup, the store was opened read-only, or the directory cannot be
+    ///   removed.
+    /// - `Foreign`: the backup belongs to another store.
+    /// - `Locked`: another restore is running.
+    /// - `Io`, `Full`, `Offline`: a file cannot be read or written. If the directory is gone by
+    ///   then, [`Store::restore`] continues.
+    /// - `Closed`: the store was closed.
+    #[sharing(long, affects_thresholds, once)]
+    #[bindings(blocking, must_use)]
+    fn remove_and_restore(
+        path: impl AsRef<Path> as &Path,
+        backup: impl AsRef<Path> as &Path,
+    ) -> Restoration;
 
     /// Makes a backup of the store, or adds what is new to an earlier one.
     ///

@@ -442,7 +442,7 @@ pub extern "C" fn spanlog_store_remove_directory(
 ///
 /// They return to their queue offsets and positions, and cursors that had to skip them deliver them
 /// after all. The result lists what the backup lacks; another backup may have it. An offline
-/// segment of which it has only a part is restored once its directory is removed. A full store
+/// segment of which it has only a part needs spanlog_store_remove_and_restore(). A full store
 /// deletes its oldest segments for newer ones, if `forced_clean` allows that.
 ///
 /// Arguments:
@@ -470,6 +470,41 @@ pub extern "C" fn spanlog_store_restore(
         let report = report.required("report")?;
         let backup = backup.path("backup")?;
         write(report, &open.change(|store| store.restore(backup))?)
+    })
+}
+
+/// Removes an offline directory, and restores its messages from a backup in the same call.
+///
+/// Ordered cursors wait until it returns. So they skip only the messages that the backup lacks,
+/// which are lost as after spanlog_store_remove_directory().
+///
+/// Arguments:
+/// - `path`: path of one of the store's directories.
+/// - `backup`: as for spanlog_store_restore().
+/// - `report`: receives the result. Its JSON text is an object of type Restoration.
+///
+/// Errors:
+/// - SPANLOG_STATUS_INVALID: there is no backup, the store was opened read-only, or the directory
+///   cannot be removed.
+/// - SPANLOG_STATUS_FOREIGN: the backup belongs to another store.
+/// - SPANLOG_STATUS_LOCKED: another restore is running.
+/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_OFFLINE: a file cannot be read or
+///   written. If the directory is gone by then, spanlog_store_restore() continues.
+#[must_use]
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_remove_and_restore(
+    store: *mut spanlog_store,
+    path: In<'_, c_char>,
+    backup: In<'_, c_char>,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let report = report.required("report")?;
+        let path = path.path("path")?;
+        let backup = backup.path("backup")?;
+        write(report, &open.change(|store| store.remove_and_restore(path, backup))?)
     })
 }
 

@@ -178,6 +178,7 @@ static void call_with_null(void) {
     check("spanlog_store_set_role", spanlog_store_set_role(NULL, NULL, 0, &error), ANY_ERROR);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_restore", spanlog_store_restore(NULL, NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_store_remove_and_restore", spanlog_store_remove_and_restore(NULL, NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_backup", spanlog_store_backup(NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_drain", spanlog_store_drain(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance(NULL, NULL, &error), ANY_ERROR);
@@ -309,6 +310,7 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_set_role", spanlog_store_set_role(freed.store, "t", 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory(freed.store, "t", &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_restore", spanlog_store_restore(freed.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_remove_and_restore", spanlog_store_remove_and_restore(freed.store, "t", "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_backup", spanlog_store_backup(freed.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_drain", spanlog_store_drain(freed.store, "t", &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance(freed.store, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
@@ -436,6 +438,7 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_set_role", spanlog_store_set_role((void *)handles.batch, "t", 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory((void *)handles.batch, "t", &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_restore", spanlog_store_restore((void *)handles.batch, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_remove_and_restore", spanlog_store_remove_and_restore((void *)handles.batch, "t", "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_backup", spanlog_store_backup((void *)handles.batch, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_drain", spanlog_store_drain((void *)handles.batch, "t", &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance((void *)handles.batch, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
@@ -553,6 +556,7 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_set_role", spanlog_store_set_role(handles.store, NULL, 0, &error), ANY_STATUS);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_store_restore", spanlog_store_restore(handles.store, NULL, NULL, &error), ANY_STATUS);
+    check("spanlog_store_remove_and_restore", spanlog_store_remove_and_restore(handles.store, NULL, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_store_backup", spanlog_store_backup(handles.store, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_store_drain", spanlog_store_drain(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_store_plan_rebalance", spanlog_store_plan_rebalance(handles.store, NULL, &error), ANY_STATUS);

@@ -195,6 +195,17 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
         if (status >= 0) put_named_report(result, "result", out);
         return status;
     }
+    if (IS("remove_and_restore")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_remove_and_restore(
+            store,
+            scenario_path(step, "path", (char[8192]){0}),
+            scenario_path(step, "backup", (char[8192]){0}),
+            &out,
+            error);
+        if (status >= 0) put_named_report(result, "result", out);
+        return status;
+    }
     if (IS("backup")) {
         spanlog_report *out = NULL;
         status = spanlog_store_backup(

@@ -5,6 +5,7 @@
 //! success without doing its work. No engine can survive that; silent faults prove that the
 //! simulator's checks would detect a broken engine.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -269,6 +270,7 @@ struct Plan {
     maps: Vec<(Arc<Mutex<PathBuf>>, Weak<Map>)>,
     scheduler: Option<Arc<Scheduler>>,
     below_mount_point: Option<PathBuf>,
+    replaced: BTreeMap<PathBuf, u64>,
 }
 
 impl Plan {
@@ -483,6 +485,12 @@ impl FaultDisk {
     #[must_use]
     pub fn changes(&self) -> u64 {
         Operation::ALL.iter().filter(|op| op.changes()).map(|op| self.count(*op)).sum()
+    }
+
+    /// Returns how many of these have replaced the file at `path`.
+    #[must_use]
+    pub fn replacements(&self, path: &Path) -> u64 {
+        self.plan().replaced.get(path).copied().unwrap_or(0)
     }
 
     /// Pauses the next call of `operation`: it waits at the returned two-thread barrier twice.
@@ -707,6 +715,7 @@ impl Disk for FaultDisk {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
+        *self.plan().replaced.entry(path.to_owned()).or_default() += 1;
         self.enter_path(Operation::Replace, path)?;
         self.inner().replace(path, bytes)
     }

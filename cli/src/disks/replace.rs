@@ -83,11 +83,17 @@ pub fn run(args: &ReplaceArgs, target: Target, output: &mut Output) -> Outcome<(
     if !args.accept_loss {
         check_nothing_is_lost(&store, old)?;
     }
-    store.remove_directory(&old.path)?;
+    match &args.backup {
+        Some(backup) if !old.is_readable => {
+            let remove = |store: &Store| store.remove_and_restore(&old.path, backup);
+            add_up(&mut restored, &restore::with_progress(&store, output, remove)?);
+        }
+        _ => store.remove_directory(&old.path)?,
+    }
     if has_same_path {
         add(&store, &new, old)?;
     }
-    // The drain may have met damage, and a lost segment can be restored in part.
+    // The drain may have met damage.
     restore_more(args, &store, &mut restored, output)?;
     store.close()?;
     let removed = old.path.to_string_lossy();
@@ -119,14 +125,17 @@ fn restore_more(
     output: &Output,
 ) -> Outcome<()> {
     if let Some(backup) = &args.backup {
-        let restored = restore::restore(store, backup, output)?;
-        total.messages += restored.messages;
-        total.segments += restored.segments;
-        total.bytes += restored.bytes;
+        add_up(total, &restore::restore(store, backup, output)?);
     }
     total.missing = store.losses()?;
     total.damaged = store.disks()?.into_iter().flat_map(|row| row.damaged).collect();
     Ok(())
+}
+
+fn add_up(total: &mut Restoration, part: &Restoration) {
+    total.messages += part.messages;
+    total.segments += part.segments;
+    total.bytes += part.bytes;
 }
 
 /// A new directory with the path of the old one is added last. So the others have to take the

@@ -84,11 +84,20 @@ fn is_damage(failure: &Failure) -> bool {
 
 /// Restores, and shows the progress.
 pub fn restore(store: &Store, backup: &Path, output: &Output) -> Outcome<Restoration> {
+    with_progress(store, output, |store| store.restore(backup))
+}
+
+/// Calls `restore`, and shows how much is still missing meanwhile.
+pub fn with_progress(
+    store: &Store,
+    output: &Output,
+    restore: impl FnOnce(&Store) -> spanlog::Result<Restoration> + Send,
+) -> Outcome<Restoration> {
     let missing_bytes =
         || spanlog::Result::Ok(store.losses()?.iter().map(|loss| loss.bytes).sum::<u64>());
     let total = missing_bytes()?;
     let measure = || missing_bytes().map(|left| (total.saturating_sub(left), total));
-    long_call::run(store, "restoring", output, measure, |store| store.restore(backup))
+    long_call::run(store, "restoring", output, measure, restore)
 }
 
 /// Fails if messages are still missing or damaged.
@@ -99,7 +108,7 @@ pub fn check_complete(restored: &Restoration) -> Outcome<()> {
         missing if missing.iter().any(|loss| loss.is_offline) => (
             ErrorKind::Offline,
             "segments are offline of which the backup has at most a part: mount their disk, or \
-             give it up with `spanlog disks remove DIR --apply` and restore again",
+             give the rest up with `spanlog disks replace` and --accept-loss",
         ),
         _ => (ErrorKind::Gone, "the messages above are lost; another backup may have them"),
     };

@@ -403,7 +403,7 @@ fn replace_gives_no_message_up_unless_it_is_told_to() {
     let before = bodies(&cli, "store");
     cli.run("disks replace @/a @/c").text_with_warnings();
     cli.run("copy @/backup").text();
-    // The second time, the store cannot tell where its log ends: `partial-backup-needs-a-removal`.
+    // The second time, the store cannot tell where its log ends.
     for (old, new, flags) in [("b", "d", "--json"), ("c", "c", "--json --accept-loss")] {
         fs::remove_dir_all(cli.path(old)).unwrap();
         let replace = format!("disks replace @/{old} @/{new}");

@@ -32,7 +32,7 @@
 //! assert_eq!(*message.body()?, *b"tea");
 //!
 //! engine.close();
-//! engine.shut_down(recovery.was_clean, || Ok(()))?;
+//! engine.shut_down(recovery.was_clean, || Ok(true))?;
 //! drop(lock);
 //! # Ok::<(), spanlog_engine::error::Error>(())
 //! ```

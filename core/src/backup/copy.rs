@@ -19,6 +19,7 @@ use crate::backup::history::{ancestry_of, check_continues, is_empty, unchanged_c
 use crate::backup::moment::Moment;
 use crate::backup::options::{copy_options, prepare_options};
 use crate::backup::parts::{Part, Run, read_part};
+use crate::backup::remembered::{id_of, remember};
 use crate::backup::update::Update;
 use crate::handle::Store;
 use crate::host::BackupReport;
@@ -90,7 +91,7 @@ impl<'a> StoreCopy<'a> {
         target.wait_indexed()?;
         let copied = target.engine.log().appended();
         let moment = Moment::of(source, copied)?;
-        let ancestry = ancestry_of(source, moment.end)?;
+        let mut ancestry = ancestry_of(source, moment.end)?;
         if ancestry.time_ms.is_none() && source.options.on_damage != OnDamage::Skip {
             let error =
                 Error::new(ErrorKind::Invalid, "the source is a copy that was never completed");
@@ -109,7 +110,7 @@ impl<'a> StoreCopy<'a> {
         prepare_options(source, target, is_new)?;
         let mut update = None;
         if source.options.segment_size == target.options.segment_size {
-            update = Some(begin_update(source, target, &ancestry)?);
+            update = Some(begin_update(source, target, &mut ancestry)?);
         } else {
             begin_conversion(source, target)?;
         }
@@ -222,7 +223,7 @@ impl<'a> StoreCopy<'a> {
         self.extensions += u32::from(self.moment.end <= moment.start);
         self.ancestry = ancestry_of(self.source, moment.end)?;
         if self.update.is_some() {
-            begin_update(self.source, target, &self.ancestry)?;
+            begin_update(self.source, target, &mut self.ancestry)?;
         }
         self.report.end = moment.end;
         self.moment = moment;
@@ -312,18 +313,26 @@ impl<'a> StoreCopy<'a> {
     }
 }
 
-/// Marks the target as a backup that is on its way to the moment of `next`.
+/// Marks the target as a backup that is on its way to the moment of `next`. The source remembers
+/// that first, so that a snapshot of it differs even if the update is never completed.
 fn begin_update<'a>(
     source: &'a LocalStore,
     target: &'a LocalStore,
-    next: &Ancestry,
+    next: &mut Ancestry,
 ) -> Result<Update<'a>> {
+    let known = unchanged_copy(target);
+    if next.descent == Descent::Backup
+        && remember(source, |saved| saved.set_end(id_of(target), next.end))
+    {
+        next.remembered = next.end;
+    } else if let Some(known) = known.as_ref().filter(|known| known.source == next.source) {
+        next.remembered = known.remembered;
+    }
     let mut begun =
         Ancestry { descent: Descent::Backup, time_ms: None, omitted: Vec::new(), ..*next };
-    if let Some(known) = unchanged_copy(target) {
+    if let Some(known) = known {
         begun.time_ms = known.time_ms;
         begun.omitted = known.omitted;
-        begun.is_remembered = known.is_remembered && known.source == next.source;
     }
     let mirror = Mirror::begin(&target.engine, &source.engine, begun)?;
     // The source has fillers for these messages, which are copied like records.

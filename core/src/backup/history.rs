@@ -9,12 +9,11 @@ use spanlog_engine::base::crc::crc;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::registry_path;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::files::envelope::{self, Kind};
 use spanlog_engine::files::segment::is_filler;
-use spanlog_engine::files::{LAST_BACKUP, private_dir};
 use spanlog_engine::log::{Ancestry, Descent, LogState};
 
 use crate::backup::parts::{Part, read_part};
+use crate::backup::remembered::{id_of, read_remembered};
 use crate::store::LocalStore;
 
 /// Returns what a complete copy of `source` up to `end` remembers of it.
@@ -28,7 +27,7 @@ pub fn ancestry_of(source: &LocalStore, end: Position) -> Result<Ancestry> {
             descent: Descent::Restored,
             end,
             omitted: Vec::new(),
-            is_remembered: false,
+            remembered: Position::ZERO,
             ..copied
         });
     }
@@ -46,20 +45,13 @@ pub fn ancestry_of(source: &LocalStore, end: Position) -> Result<Ancestry> {
         end,
         time_ms,
         omitted: Vec::new(),
-        is_remembered: false,
+        remembered: Position::ZERO,
     })
 }
 
 /// Returns the ancestry of a store that can be updated.
 pub fn unchanged_copy(store: &LocalStore) -> Option<Ancestry> {
     store.engine.lineage().get().filter(|known| known.descent != Descent::Independent)
-}
-
-/// Returns the time of the latest backup that a store remembers.
-pub fn last_backup_ms(store: &LocalStore) -> Result<Option<i64>> {
-    let path = private_dir(store.engine.root()).join(LAST_BACKUP);
-    let Some(bytes) = store.engine.disk().read(&path)? else { return Ok(None) };
-    envelope::decode(Kind::LastBackup, &bytes).map(Some)
 }
 
 /// Returns true if a copy would replace nothing in the store.
@@ -95,9 +87,11 @@ pub fn check_continues(source: &LocalStore, next: &Ancestry, target: &LocalStore
         is_same
     } else if next.source == known.source {
         // A snapshot of the source has its id too, but does not remember the later backups.
-        let has_forgotten = || last_backup_ms(source).is_ok_and(|last_ms| last_ms < known.time_ms);
+        let has_forgotten = || {
+            read_remembered(source).is_ok_and(|saved| saved.denies(id_of(target), known.remembered))
+        };
         let is_original = next.descent == Descent::Backup;
-        !(known.is_remembered && is_original && end <= log.start() && has_forgotten())
+        !(is_original && end <= log.start() && has_forgotten())
     } else if let Some(parent) = source.engine.lineage().get() {
         parent.source == known.source && end <= parent.end
     } else {

@@ -12,6 +12,7 @@ mod moment;
 mod operation;
 mod options;
 mod parts;
+mod remembered;
 mod update;
 
 pub use copy::StoreCopy;

@@ -9,15 +9,15 @@ use spanlog_engine::disk::{Disk, OsDisk};
 use spanlog_engine::engine::background::Next;
 use spanlog_engine::engine::damage::note_damage;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::files::envelope::{self, Kind};
-use spanlog_engine::files::{CHECKPOINT, LAST_BACKUP, private_dir};
-use spanlog_engine::log::{Ancestry, Descent};
+use spanlog_engine::files::CHECKPOINT;
+use spanlog_engine::log::Descent;
 use spanlog_engine::options::DirectoryOptions;
 use spanlog_engine::recovery::Survey;
 
 use crate::backup::copy::StoreCopy;
-use crate::backup::history::{is_empty, last_backup_ms};
+use crate::backup::history::is_empty;
 use crate::backup::options::prepare_options;
+use crate::backup::remembered::{id_of, read_remembered, remember};
 use crate::handle::Store;
 use crate::host::BackupReport;
 use crate::options::Options;
@@ -48,26 +48,8 @@ impl LocalStore {
         if self.engine.directories().drives().root_failure().is_some() {
             return None;
         }
-        let time_ms = last_backup_ms(self).ok()??;
+        let time_ms = read_remembered(self).ok()?.time_ms?;
         Some(self.engine.clock().now_ms().saturating_sub(time_ms).max(0).unsigned_abs())
-    }
-
-    /// Has the source of a backup remember it, also one that was opened read-only. Returns false if
-    /// the store must not be changed.
-    fn save_backup_time(&self, time_ms: i64) -> Result<bool> {
-        let root = self.engine.root();
-        // A store of RocketMQ gets no file of spanlog.
-        if self.disk.is_read_only(root) || self.disk.stat(&registry_path(root))?.is_none() {
-            return Ok(false);
-        }
-        // Another backup may have begun later, and ended earlier.
-        if let Ok(Some(saved_ms)) = last_backup_ms(self)
-            && (time_ms..=self.engine.clock().now_ms()).contains(&saved_ms)
-        {
-            return Ok(true);
-        }
-        let bytes = envelope::encode(Kind::LastBackup, &time_ms);
-        self.disk.replace(&private_dir(root).join(LAST_BACKUP), &bytes).map(|()| true)
     }
 }
 
@@ -108,21 +90,21 @@ impl StoreCopy<'_> {
         if !is_complete {
             log::warn!("the copy is incomplete: it lacks {lacking} messages");
         }
-        let lineage = self.target.local()?.engine.lineage();
         if is_complete
             && self.update.is_some()
             && self.ancestry.descent == Descent::Backup
             && let Some(time_ms) = self.ancestry.time_ms
         {
-            match self.source.save_backup_time(time_ms) {
-                Ok(true) if lineage.is_backup() => {
-                    lineage.save(Ancestry { is_remembered: true, ..self.ancestry })?
+            let target = self.target.local()?;
+            let now_ms = self.source.engine.clock().now_ms();
+            remember(self.source, |saved| {
+                // Another backup may have begun later, and ended earlier.
+                if !saved.time_ms.is_some_and(|saved_ms| (time_ms..=now_ms).contains(&saved_ms)) {
+                    saved.time_ms = Some(time_ms);
                 }
-                Ok(_) => {}
-                Err(error) => {
-                    log::warn!("the store cannot remember the time of this backup: {error}")
-                }
-            }
+                // One that began at the same moment may have replaced the file.
+                saved.set_end(id_of(target), self.ancestry.end);
+            });
         }
         self.target.close()?;
         Ok(self.report)

@@ -64,6 +64,8 @@ pub struct Cursors {
     last_move: Mutex<LastMove>,
     /// The last move could not be saved. None is tried before the next regular round of cleaning.
     has_wasted_copies: AtomicBool,
+    /// See [`Cursors::set_awaits_restore`].
+    awaits_restore: AtomicBool,
 }
 
 impl Cursors {
@@ -90,6 +92,7 @@ impl Cursors {
             count_delayed,
             last_move: Mutex::default(),
             has_wasted_copies: AtomicBool::new(false),
+            awaits_restore: AtomicBool::new(false),
         };
         // Otherwise the journal would give up the room that it has.
         cursors.reserve_room();
@@ -361,6 +364,16 @@ impl Cursors {
         for entry in entries {
             self.engine.wake_topic(&entry.queues);
         }
+    }
+
+    /// Says whether a restore is about to return some lost messages, so that ordered cursors must
+    /// skip none.
+    pub fn set_awaits_restore(&self, awaits: bool) {
+        self.awaits_restore.store(awaits, Ordering::Release);
+    }
+
+    pub(super) fn awaits_restore(&self) -> bool {
+        self.awaits_restore.load(Ordering::Acquire)
     }
 
     /// Changes the saved options of a cursor that are given, durably. It may be open.

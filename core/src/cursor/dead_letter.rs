@@ -92,7 +92,12 @@ impl Member {
         let reason = reason.and_then(clean_reason);
         match self.copy_dead_letter(lease, attempts, reason.as_deref()) {
             Ok(job) => self.finish_dead(lease, job),
-            Err(error) if matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge) => {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::Full | ErrorKind::TooLarge | ErrorKind::Corrupt
+                ) =>
+            {
                 self.leave_unwritten(lease, reason)
             }
             Err(error) => Err(error),
@@ -293,6 +298,10 @@ impl Member {
             view.stored_properties().filter(|(name, _)| !REPLACED.contains(name)).collect();
         let mut job = Original::Copied;
         if view.verify().is_err() {
+            if location_of(&stored) != stored.position() {
+                // Only a job that stands for its letter keeps its copy, which a restore can heal.
+                stored.decode_verified()?;
+            }
             kept.push((CORRUPT, "true"));
             if confirm_damage(self.engine.log(), location_of(&stored)).is_some() {
                 job = Original::Damaged;

@@ -23,6 +23,7 @@
 
 mod awaited;
 mod configure;
+mod corrupt;
 mod counters;
 mod cursors;
 mod dead_letter;
@@ -38,6 +39,7 @@ mod lost;
 mod member;
 mod moved;
 mod name;
+mod notes;
 mod options;
 mod outlook;
 mod pages;

@@ -389,6 +389,9 @@ impl Member {
             return Ok((from, false));
         }
         let first = QueueOffset::new(from);
+        let must_wait = || delivery.settings.ordered() && self.cursors.awaits_restore();
+        // The restore may end between the read and the next check.
+        let had_to_wait = must_wait();
         let mut batch = if is_new {
             self.read_matching((queue.topic(), id), progress, first, limits)?
         } else {
@@ -398,6 +401,10 @@ impl Member {
             read_at(&self.engine, name, (first, progress.moved.place(from)), &|_| true, read)?
         };
         self.end_before_damage(&mut batch, first, delivery.settings)?;
+        if batch.is_empty() && batch.has_met_loss() && (had_to_wait || must_wait()) {
+            let error = Error::new(ErrorKind::Offline, "the next message is being restored");
+            return Err(error.with_offset(from));
+        }
         let next = batch.next();
         if self.skip_deleted(id, progress, delivery, batch.kept_from()) {
             return Ok((progress.next(), false));

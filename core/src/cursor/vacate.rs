@@ -25,6 +25,7 @@ use crate::cursor::entry::Entry;
 use crate::cursor::hold::{Held, letter_age_ms};
 use crate::cursor::moved::{Moved, Piece, copies, missing_records};
 use crate::cursor::name::dead_letter_topic;
+use crate::cursor::notes::{read_notes, write_note};
 use crate::cursor::progress::Progress;
 use crate::cursor::room::with_claimed_room;
 use crate::cursor::state::CursorState;
@@ -102,21 +103,21 @@ fn ends_with_copy(engine: &Engine) -> Result<bool> {
 
 /// A queue of a cursor's topic, or its dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Lane {
+pub enum Lane {
     Queue(u32),
     Letters,
 }
 
 impl Lane {
     /// Returns the topic and the number of the queue with the originals.
-    fn queue(self, entry: &Entry) -> (String, u32) {
+    pub fn queue(self, entry: &Entry) -> (String, u32) {
         match self {
             Self::Queue(id) => (entry.topic.to_string(), id),
             Self::Letters => (dead_letter_topic(&entry.name), 0),
         }
     }
 
-    fn moved(self, state: &mut CursorState) -> &mut Moved {
+    pub fn moved(self, state: &mut CursorState) -> &mut Moved {
         match self {
             Self::Queue(id) => &mut state.queues.entry(id).or_default().moved,
             Self::Letters => &mut state.moved_letters,
@@ -251,7 +252,21 @@ impl<'a> FewJobs<'a> {
             }
             moves.push((job, copy));
         }
+        if let Some(copy) = copy
+            && !MessageView::parse(record).is_ok_and(|view| view.verify().is_ok())
+            && let Err(error) = self.note_corrupt(job, bytes.len() as u64, copy)
+        {
+            // A full store has to delete the segment in any case.
+            log::error!("a corrupt job of topic {topic} can no longer be restored: {error}");
+        }
         Ok(())
+    }
+
+    /// Notes where a backup may have the intact record, whose latest one has `len` bytes.
+    fn note_corrupt(&self, job: Job, len: u64, copy: u64) -> Result<()> {
+        let earlier = job.copy.and_then(|old| read_notes(self.engine).remove(&old));
+        let source = earlier.unwrap_or(job.position..job.position + len);
+        write_note(self.engine, copy, &source, job.position)
     }
 
     /// Returns the latest record of a job, which is in the queue `source`, even if it is corrupt.
@@ -477,14 +492,7 @@ pub fn end_of_expired_letters(engine: &Engine, entry: &Entry, retention_ms: u64)
 /// cursor then holds those, and moves them again. A restore may bring back the other copies.
 pub fn forget_lost_copies(engine: &Engine, entry: &Entry) -> Result<()> {
     let Some(copies) = copies(engine) else { return Ok(()) };
-    let state = entry.state();
-    let queues = state.queues.iter().filter(|(_, progress)| !progress.moved.is_empty());
-    let mut lanes: Vec<_> = queues.map(|(&id, _)| Lane::Queue(id)).collect();
-    if !state.moved_letters.is_empty() {
-        lanes.push(Lane::Letters);
-    }
-    drop(state);
-    for lane in lanes {
+    for lane in moved_lanes(entry) {
         let (topic, id) = lane.queue(entry);
         let originals = engine.queues().find(&topic, id);
         let pieces = lane.moved(&mut entry.state()).copied_from(0);
@@ -506,6 +514,17 @@ pub fn forget_lost_copies(engine: &Engine, entry: &Entry) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the lanes of a cursor that have copies.
+pub fn moved_lanes(entry: &Entry) -> Vec<Lane> {
+    let state = entry.state();
+    let queues = state.queues.iter().filter(|(_, progress)| !progress.moved.is_empty());
+    let mut lanes: Vec<_> = queues.map(|(&id, _)| Lane::Queue(id)).collect();
+    if !state.moved_letters.is_empty() {
+        lanes.push(Lane::Letters);
+    }
+    lanes
 }
 
 /// Calls `visit` with the messages of some pieces of a lane that are before `limit`.
@@ -538,7 +557,8 @@ fn visit_pieces(
     Ok(())
 }
 
-fn pieces(engine: &Engine, entry: &Entry, lane: Lane) -> Result<Vec<Piece>> {
+/// Returns the messages of a lane that its cursor needs.
+pub fn pieces(engine: &Engine, entry: &Entry, lane: Lane) -> Result<Vec<Piece>> {
     let Lane::Queue(id) = lane else {
         return entry.view(engine).with_letters(|letters, state| {
             state.moved_letters.pieces(0..u64::MAX, &|at| letters.first_from(at))

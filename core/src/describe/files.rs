@@ -14,6 +14,7 @@ use spanlog_engine::files::envelope::{self, Kind};
 use spanlog_engine::index::checkpoint::{
     Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue, decode_losses,
 };
+use spanlog_engine::log::Remembered;
 use spanlog_engine::log::{Ancestry, decode_damage, read_acknowledged};
 
 use crate::cursor::{CursorState, decode_value};
@@ -251,7 +252,11 @@ fn agent(mut element: Element, bytes: &[u8]) -> Option<Element> {
 }
 
 fn last_backup(mut element: Element, bytes: &[u8]) -> Option<Element> {
-    element.add("time_ms", envelope::decode::<i64>(Kind::LastBackup, bytes).ok()?);
+    let remembered = Remembered::decode(bytes).ok()?;
+    if let Some(time_ms) = remembered.time_ms {
+        element.add("time_ms", time_ms);
+    }
+    element.add("backups", remembered.ends.len());
     Some(element)
 }
 

@@ -93,13 +93,15 @@ pub(super) struct JournalFile {
 
 impl JournalFile {
     /// Opens the file at `path`, which the first change creates. Returns the map as it was when the
-    /// log ended at `end`, and the frames that it lacks because they follow corrupt ones.
+    /// log ended at `end`, and the frames that it lacks because they follow corrupt ones. `source`
+    /// has the bytes of the file, if it exists.
     ///
     /// # Errors
     /// As [`Content::load`], or any error of the disk.
     pub fn open(
         disk: &Arc<dyn Disk>,
         path: &Path,
+        source: Option<Source<'_>>,
         end: Moment,
     ) -> Result<(Self, Content, Option<Remains>)> {
         let mut this = Self {
@@ -135,7 +137,7 @@ impl JournalFile {
             is_stale: false,
             frame: Vec::new(),
         };
-        let Some(mut source) = Source::open(disk.as_ref(), path)? else {
+        let Some(mut source) = source else {
             return Ok((this, Content::default(), None));
         };
         let older = older_digest(&mut source, this.limits).map_err(|error| error.at(path))?;
@@ -457,7 +459,19 @@ impl JournalFile {
         self.sizing.is_busy = false;
         self.begin(0..image.len_bytes as u64, content.moment);
         self.flushed = self.written;
+        self.confirm_image();
         Ok(())
+    }
+
+    /// Says that the first frame of a new file is durable. Its corruption would otherwise pass for a
+    /// torn write, and the twin for the current half.
+    fn confirm_image(&mut self) {
+        let Some(file) = self.file.clone().filter(|_| self.end <= self.limit) else { return };
+        let durable = self.end - SEAL_BYTES as u64;
+        let seal = Seal { durable, ..self.seal_at(self.limit + SEAL_BYTES as u64) };
+        if let Err(error) = self.write_seal(file.as_ref(), &seal) {
+            log::debug!("cannot seal the new journal: {error}");
+        }
     }
 
     /// Like [`Disk::replace`], for a file that starts with `image`. A long one is written in parts.
@@ -473,6 +487,9 @@ impl JournalFile {
         image.write(number, successor.file.as_ref(), 0, self.limits)?;
         successor.image_bytes = image.len_bytes;
         successor.finish(self.limits, self.sizing)?;
+        // The twin: see `Image::whole_file`.
+        image.write(number - 1, successor.file.as_ref(), half_bytes as u64, self.limits)?;
+        successor.file.sync()?;
         let temporary = self.link_temporary(successor.file.as_ref())?;
         disk.rename_over(&temporary, &self.path).inspect_err(|_| drop(disk.remove(&temporary)))?;
         disk.sync_dir(dir)
@@ -632,7 +649,7 @@ impl JournalFile {
 /// Values remain in a half that is reused. Whoever could guess its number could supply one that
 /// passes for a seal.
 fn first_number() -> i64 {
-    (random_number() >> 3) as i64 + 1
+    (random_number() >> 3) as i64 + 2
 }
 
 fn half_of(file: &dyn File) -> usize {

@@ -40,13 +40,16 @@ impl<'a> Image<'a> {
         })
     }
 
-    /// Returns the content of a file whose first half has this number.
+    /// Returns the content of a file whose first half has this number. The second one is an older
+    /// twin, so that a bad sector in the first does not take the whole map.
     pub fn whole_file(self, number: i64, half_bytes: usize) -> Result<Vec<u8>> {
         let mut bytes = vec![UNWRITTEN; 2 * half_bytes];
-        self.encode(number, half_bytes, &mut |at, part| {
-            put(&mut bytes, at, part);
-            Ok(())
-        })?;
+        for (number, start) in [(number, 0), (number - 1, half_bytes)] {
+            self.encode(number, half_bytes, &mut |at, part| {
+                put(&mut bytes, start + at, part);
+                Ok(())
+            })?;
+        }
         Ok(bytes)
     }
 

@@ -55,6 +55,8 @@ pub struct Journal {
     pub(super) engine: Arc<Engine>,
     /// The end of the log when the store was opened.
     pub(super) opened_at: Moment,
+    /// Both halves had the same map then.
+    pub(super) was_closed: bool,
     /// Otherwise a report need not wait for the state, whose disk may hang.
     pub(super) may_be_damaged: AtomicBool,
     /// The options in the map replace those of the store. The leader of a standby keeps its own.
@@ -100,6 +102,7 @@ impl Journal {
         Self {
             engine: Arc::clone(engine),
             opened_at: end_of_log(engine),
+            was_closed: engine.log().saved().was_clean(),
             adopts_policy: AtomicBool::new(false),
             is_changing_policy: AtomicBool::new(false),
             is_incomplete: AtomicBool::new(true),
@@ -939,11 +942,14 @@ impl Hold for Journal {
     }
 
     /// Has the file replaced if an earlier attempt has failed, for example on a full disk. The map
-    /// may never change again.
+    /// may never change again, so this also vouches for the last flush if the log lacks it.
     fn catch_up(&self) {
         let is_wanted = self.with(|state| {
             if let Some(file) = &mut state.file {
                 file.has_tried_successor = false;
+                if state.content.has_unlogged() {
+                    file.confirm()?;
+                }
             }
             Ok(state.wants_successor())
         });

@@ -33,6 +33,7 @@ mod map;
 mod notices;
 mod opening;
 mod policy;
+mod readable;
 mod reading;
 mod records;
 mod remains;

@@ -15,8 +15,10 @@ use spanlog_engine::maintenance::heal::needs;
 use crate::journal::content::ENDLESS;
 use crate::journal::format::Moment;
 use crate::journal::map::{FileCheck, Journal};
+use crate::journal::readable::Readable;
 use crate::journal::reading::{LOST_CHANGES, describe_damage, load_file};
 use crate::journal::records::{DAMAGED, awaits_peers};
+use crate::journal::source::Source;
 use crate::journal::state::{State, end_of_log, journal_path};
 use crate::options::Options;
 
@@ -47,7 +49,15 @@ impl Journal {
                 let error = with_remedy(error);
                 log::warn!("cannot load the cursors and the state: {error}");
                 if !can_refetch {
-                    return Ok(create(error));
+                    let is_corrupt = error.kind() == ErrorKind::Corrupt;
+                    let journal = create(error);
+                    if !is_corrupt && let Err(error) = journal.load_readable(end) {
+                        if journal.is_usable() {
+                            return Err(error);
+                        }
+                        log::debug!("cannot do without the unreadable sectors: {error}");
+                    }
+                    return Ok(journal);
                 }
                 // The log or the leader has them.
                 discard(engine.disk().as_ref(), &path)?;
@@ -62,6 +72,42 @@ impl Journal {
             journal.recover(state)?;
         }
         Ok(journal)
+    }
+
+    /// Continues without the unreadable sectors of the file, if the other half or the log has all
+    /// their changes. Otherwise the journal stays unusable.
+    fn load_readable(&self, end: Moment) -> Result<()> {
+        let engine = &self.engine;
+        // The log may have later changes there.
+        if !engine.directories().drives().offline().is_empty() {
+            return Ok(());
+        }
+        let path = journal_path(engine.root());
+        let Some(readable) = Readable::of(engine.disk().as_ref(), &path)? else { return Ok(()) };
+        if readable.may_hide_changes(end, self.was_closed)? {
+            return Ok(());
+        }
+        let open = || State::of(engine, Some(Source::of_bytes(&readable.bytes)), end);
+        let mut trial = open()?;
+        trial.fill_gap(engine)?;
+        if trial.has_lost_changes() {
+            return Ok(());
+        }
+        drop(trial);
+        let mut state = open()?;
+        state.file().is_damaged = true;
+        log::warn!("replacing the journal: its unreadable sectors had nothing that is needed");
+        self.recover(state)
+    }
+
+    /// Returns true if the file is as a crash has left it. The store must not count as closed then,
+    /// because the next opening would rely on both halves being equal.
+    pub fn needs_recovery(&self) -> bool {
+        !self.was_closed && self.is_unreadable()
+    }
+
+    fn is_unreadable(&self) -> bool {
+        self.with(|_| Ok(())).is_err_and(|error| error.kind() == ErrorKind::Io)
     }
 
     fn recover(&self, mut state: State) -> Result<()> {
@@ -110,7 +156,7 @@ impl Journal {
     /// become usable. Requires: no other thread calls this, or closes the journal.
     pub fn load_again(&self) -> bool {
         if !self.may_be_damaged.load(Ordering::Relaxed)
-            || !self.with(|_| Ok(())).is_err_and(|error| error.kind() == ErrorKind::Io)
+            || !self.is_unreadable()
             || self.is_followed()
             // The log may have later changes there.
             || !self.engine.directories().drives().offline().is_empty()

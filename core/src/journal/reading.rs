@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use spanlog_engine::base::bytes::{put, read_i64};
+use spanlog_engine::base::bytes::read_i64;
 use spanlog_engine::base::crc::extend_crc;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{Access, Disk, EntryKind, Limits, MAX_WHOLE_FILE_BYTES};
@@ -12,6 +12,7 @@ use crate::journal::content::{Content, ENDLESS, Loaded};
 use crate::journal::format::{
     FRAME_HEADER_BYTES, MAX_HALF_BYTES, Moment, UNWRITTEN, header, put_change,
 };
+use crate::journal::readable::Readable;
 use crate::journal::records::DAMAGED;
 use crate::journal::source::{Half, Search, Source};
 use crate::journal::values::Values;
@@ -76,14 +77,9 @@ pub fn read_bytes(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>> {
 
 /// Like [`read_bytes`], with zeros in place of unreadable sectors. Fails if none is readable.
 pub fn read_remaining_bytes(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>> {
-    read_bytes(disk, path).or_else(|error| {
-        let Some(mut source) = Source::open(disk, path)? else { return Ok(None) };
-        let len = source.len_bytes();
-        let mut bytes = None;
-        source.visit_readable(0..len, 0, |at, part| {
-            put(bytes.get_or_insert_with(|| vec![0; len as usize]), at as usize, part);
-        })?;
-        bytes.map(Some).ok_or(error)
+    read_bytes(disk, path).or_else(|error| match Readable::of(disk, path)? {
+        Some(readable) if readable.is_empty() => Err(error),
+        readable => Ok(readable.map(|readable| readable.bytes)),
     })
 }
 

@@ -55,11 +55,14 @@ struct Last {
     /// The end of the log and the steady time after the last snapshot.
     snapshot: Option<(Position, i64)>,
     checkpoint_bytes: u64,
+    /// A warning has said that the log lacks a snapshot.
+    has_warned: bool,
 }
 
 impl Last {
     fn note_snapshot(&mut self, engine: &Engine) {
         self.snapshot = Some((engine.log().appended(), engine.clock().steady_ms()));
+        self.has_warned = false;
     }
 }
 
@@ -179,6 +182,24 @@ impl Snapshots {
         }
         Ok(())
     }
+
+    /// Says once that only the root has the map, if that is so without the records before `end`.
+    fn warn_if_missing(&self, end: Position) {
+        let engine = &self.journal.engine;
+        let mut last = self.last.lock();
+        if last.has_warned || !keeps_snapshots(engine) || engine.lineage().is_copy() {
+            return;
+        }
+        let is_missing = self.journal.with(|state| {
+            let content = &state.content;
+            Ok(!has_only(content, &[&BOOKKEEPING[..], &TRANSIENT].concat())
+                && (content.is_all_unlogged() || is_due(engine, content, end)?))
+        });
+        last.has_warned = is_missing.unwrap_or(false);
+        if last.has_warned {
+            log::warn!("only the root has the cursors and the state, until the log can take them");
+        }
+    }
 }
 
 /// Returns false if mere bookkeeping might begin a segment.
@@ -254,5 +275,6 @@ impl Hold for Snapshots {
     fn expect_deletion(&self, end: Position) {
         self.attempt_before_deletion(|| self.renew_checkpoint(end));
         self.attempt_before_deletion(|| self.renew(end));
+        self.warn_if_missing(end);
     }
 }

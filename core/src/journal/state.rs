@@ -27,6 +27,7 @@ use crate::journal::records::{
     DAMAGED, INCOMPLETE, Incoming, Outgoing, SNAPSHOT, gap, keeps_snapshots, next_offset,
 };
 use crate::journal::remains::Remains;
+use crate::journal::source::Source;
 use crate::journal::topics::{
     EXPIRED, Unpublished, decode_expirations, expiration, fit_expirations,
 };
@@ -84,8 +85,13 @@ impl State {
         if engine.options().read_only {
             return Ok(Self::default());
         }
+        Self::of(engine, Source::open(engine.disk().as_ref(), &journal_path(engine.root()))?, end)
+    }
+
+    /// Like [`State::open`] in a store that writes, given the bytes of the file.
+    pub fn of(engine: &Engine, source: Option<Source<'_>>, end: Moment) -> Result<Self> {
         let (mut file, content, remains) =
-            JournalFile::open(engine.disk(), &journal_path(engine.root()), end)?;
+            JournalFile::open(engine.disk(), &journal_path(engine.root()), source, end)?;
         file.sizing.capacity = engine.policy().capacity;
         file.directories = Arc::downgrade(engine.directories());
         let incoming = Incoming::at(content.moment.next);

@@ -222,13 +222,21 @@ fn a_full_disk_only_affects_a_growing_map() {
     assert_eq!(read(&disk).unwrap()["#key"], [199; 20_000]);
 }
 
+/// Changes two bits in the first frame of each half.
+fn spoil_both_images(disk: &MemDisk) {
+    let middle = disk.stat(Path::new(PATH)).unwrap().unwrap().len / 2;
+    for start in [0, middle] {
+        disk.flip(Path::new(PATH), start + HEADER_BYTES as u64 + 8, 3).unwrap();
+    }
+}
+
 #[test]
 fn a_corrupt_file_is_an_error_and_can_be_salvaged() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk);
     set(&store, "lost", b"1").unwrap();
     set(&store, "kept", b"1").unwrap();
-    disk.flip(Path::new(PATH), HEADER_BYTES as u64 + 8, 1).unwrap();
+    spoil_both_images(&disk);
     assert_eq!(read(&disk).unwrap_err().kind(), ErrorKind::Corrupt);
     let salvaged = salvage(&disk.read(Path::new(PATH)).unwrap().unwrap());
     assert_eq!(to_map(&salvaged), Map::from([("#kept".to_owned(), b"1".to_vec())]));
@@ -296,7 +304,7 @@ fn a_reader_notices_that_the_writer_has_overtaken_it() {
     let store = open(&disk);
     set(&store, "key", &[0; 20_000]).unwrap();
     let mut source = Source::open(disk.as_ref(), Path::new(PATH)).unwrap().unwrap();
-    let half = source.halves().unwrap()[0];
+    let half = source.halves().unwrap()[1];
     set(&store, "key", &[1; 20_000]).unwrap();
     assert!(!source.is_reused(&half.area).unwrap());
     set(&store, "key", &[2; 20_000]).unwrap();
@@ -354,7 +362,7 @@ fn bytes_of_a_short_frame_are_stable() {
         (bytes[start], &bytes[start + 5..start + 13]),
         (135, &b"\0\0\0\x04\x011\x09\xFF"[..])
     );
-    disk.flip(Path::new(PATH), HEADER_BYTES as u64 + 8, 1).unwrap();
+    spoil_both_images(&disk);
     let salvaged = salvage(&disk.read(Path::new(PATH)).unwrap().unwrap());
     assert_eq!(Vec::from_iter(to_map(&salvaged).into_keys()), ["t/a/0", "t/a/1"]);
 }
@@ -375,7 +383,7 @@ fn short_frames_are_salvaged_after_a_frame_without_changes() {
     store.journal.with(save_next).unwrap();
     assert!(current_half(&disk).1 > end);
     set("t/a/1");
-    disk.flip(Path::new(PATH), HEADER_BYTES as u64 + 8, 1).unwrap();
+    spoil_both_images(&disk);
     let salvaged = salvage(&disk.read(Path::new(PATH)).unwrap().unwrap());
     assert_eq!(Vec::from_iter(to_map(&salvaged).into_keys()), ["t/a/0", "t/a/1"]);
 }

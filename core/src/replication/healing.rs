@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::base::ranges::joined;
+use spanlog_engine::base::ranges::{joined, without};
 use spanlog_engine::disk::{Deadline, is_out_of_resources};
-use spanlog_engine::engine::losses::without;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::{FailedFile, Peers};
 use spanlog_engine::maintenance::heal::{Source, heal_ranges, needs};

@@ -9,7 +9,7 @@ use crate::store::LocalStore;
 
 impl LocalStore {
     pub(crate) fn configure(&self, changes: &Options, origin: Origin) -> Result<Vec<OptionChange>> {
-        self.engine.check_writable()?;
+        self.check_changeable()?;
         check_saved(changes)?;
         changes.directories.iter().try_for_each(DirectoryOptions::validate)?;
         let mut of_engine = changes.for_engine();

@@ -19,7 +19,7 @@ const CAPACITY_PER_DELETED_QUEUE: u64 = 64 << 10;
 
 impl LocalStore {
     pub(crate) fn trim(&self, before: Position) -> Result<Position> {
-        self.engine.check_writable()?;
+        self.check_changeable()?;
         let end = self.engine.log().appended();
         if before > end {
             let error = Error::new(ErrorKind::Invalid, "the position is past the end of the log");

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::Directories;
 use spanlog_engine::directory::retention::Usage;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::index::missing::Restoration;
@@ -17,14 +16,16 @@ use crate::store::LocalStore;
 
 impl LocalStore {
     pub(crate) fn add_directory(&self, options: &DirectoryOptions) -> Result<()> {
-        self.writable_directories()?.add(options)?;
+        self.check_changeable()?;
+        self.engine.directories().add(options)?;
         self.journal.bound_calls();
         self.mover.replan();
         Ok(())
     }
 
     pub(crate) fn set_role(&self, path: &Path, role: Role) -> Result<()> {
-        let directories = self.writable_directories()?;
+        self.check_changeable()?;
+        let directories = self.engine.directories();
         let log = self.engine.log();
         // Recovery can neither truncate a read-only segment nor write it again.
         if role == Role::ReadOnly {
@@ -51,11 +52,12 @@ impl LocalStore {
     }
 
     pub(crate) fn set_usage(&self, path: &Path, usage: Option<Usage>) -> Result<()> {
-        self.writable_directories()?.set_usage(path, usage)
+        self.engine.check_writable()?;
+        self.engine.directories().set_usage(path, usage)
     }
 
     pub(crate) fn remove_directory(&self, path: &Path) -> Result<()> {
-        self.engine.check_writable()?;
+        self.check_changeable()?;
         if self.engine.directories().options().was_removed(path) {
             return Ok(());
         }
@@ -100,23 +102,52 @@ impl LocalStore {
     }
 
     pub(crate) fn restore(&self, backup: &Path) -> Result<Restoration> {
-        self.engine.check_writable()?;
+        self.check_changeable()?;
         let mut before = self.losses()?;
         before.retain(|loss| !loss.is_offline);
         let outcome = restore_backup(&self.engine, backup, &self.cleaner);
+        if outcome.is_ok() {
+            self.cursors.set_awaits_restore(false);
+        }
         // Also after an error, which may follow some restored segments.
         self.cursors.wake_all();
-        let restored = outcome?;
+        let mut restored = outcome?;
         // What is still missing may have ended a parked message, which must not be published twice.
         if restored.missing.is_empty() && restored.damaged.is_empty() {
             self.parking.find_restored(&before)?;
         }
+        // Most restores need not wait for cleaning, which may hang on the sick disk.
+        if !self.cursors.corrupt_copies().is_empty() {
+            restored.messages +=
+                self.cleaner.between_deletions(|| self.cursors.heal_copies(backup));
+            restored.damaged.extend(self.cursors.corrupt_copies().into_iter().map(|(_, one)| one));
+        }
         Ok(restored)
     }
 
-    fn writable_directories(&self) -> Result<&Directories> {
-        self.engine.check_writable()?;
-        Ok(self.engine.directories())
+    pub(crate) fn remove_and_restore(&self, path: &Path, backup: &Path) -> Result<Restoration> {
+        // This shows whether the backup is of any use, before anything is given up.
+        let earlier = match self.restore(backup) {
+            Err(error)
+                if error.kind() == ErrorKind::Offline
+                    && self.engine.log().status().is(LogState::EndMissing) =>
+            {
+                Restoration::default()
+            }
+            outcome => outcome?,
+        };
+        let count = || self.engine.directories().registry().directories.len();
+        let before = count();
+        self.cursors.set_awaits_restore(true);
+        if let Err(error) = self.remove_directory(path) {
+            self.cursors.set_awaits_restore(count() < before);
+            return Err(error);
+        }
+        let mut restored = self.restore(backup)?;
+        restored.messages += earlier.messages;
+        restored.segments += earlier.segments;
+        restored.bytes += earlier.bytes;
+        Ok(restored)
     }
 }
 

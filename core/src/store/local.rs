@@ -448,7 +448,9 @@ impl LocalStore {
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories().close();
-        let outcome = self.engine.shut_down(self.recovery.was_clean, || self.journal.close());
+        let is_recovered = !self.journal.needs_recovery();
+        let save = || self.journal.close().map(|()| is_recovered);
+        let outcome = self.engine.shut_down(self.recovery.was_clean, save);
         drop(locks);
         *lock = None;
         outcome.and(handed_over)

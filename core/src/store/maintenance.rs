@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use spanlog_engine::directory::BoundedRoot;
 use spanlog_engine::directory::retention::CleanPlan;
 use spanlog_engine::engine::backfill::finish_backfill;
 use spanlog_engine::engine::damage::{load_damage, review_damage};
@@ -12,6 +13,13 @@ use spanlog_engine::maintenance::scrub::{Pace, ScrubReport, report_scrub, reques
 use crate::store::LocalStore;
 
 impl LocalStore {
+    /// Begins each call that replaces files of the root. It could not be recalled from a frozen
+    /// disk, and neither could one that waits for its locks.
+    pub(super) fn check_changeable(&self) -> Result<()> {
+        self.engine.check_writable()?;
+        BoundedRoot::check(self.engine.directories())
+    }
+
     pub(crate) fn flush(&self) -> Result<()> {
         self.engine.check_open()?;
         let log = self.engine.log();
@@ -80,7 +88,7 @@ impl LocalStore {
 
     /// Lets the messages expire that would otherwise wait for the background step.
     fn expire_messages(&self, retention: Option<Duration>) -> Result<()> {
-        self.engine.check_writable()?;
+        self.check_changeable()?;
         // First, because a dead job keeps the later messages of its queue from expiring.
         self.cursors.expire_letters(retention.unwrap_or_default());
         self.limited.expire_all(self.cleaner.note_clock_step());

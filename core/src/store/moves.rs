@@ -15,7 +15,7 @@ use crate::timer::is_interrupted;
 
 impl LocalStore {
     pub(crate) fn drain(&self, path: &Path) -> Result<()> {
-        self.engine.check_writable()?;
+        self.check_changeable()?;
         self.engine.directories().probe();
         if self.engine.directories().options().was_removed(path) {
             return Ok(());
@@ -46,7 +46,7 @@ impl LocalStore {
     }
 
     pub(crate) fn rebalance(&self) -> Result<()> {
-        self.engine.check_writable()?;
+        self.check_changeable()?;
         self.engine.directories().probe();
         self.mover.start_rebalancing();
         self.wait_for_moves(|| self.mover.is_rebalanced())

@@ -254,7 +254,17 @@ impl LocalStore {
 
     fn directory_reports(&self) -> Vec<DirectoryReport> {
         let directories = self.engine.directories().registry().directories;
-        directories.into_iter().map(|directory| self.directory_report(directory)).collect()
+        let copies = self.cursors.corrupt_copies();
+        let mut reports = Vec::new();
+        for directory in directories {
+            let id = directory.id;
+            let mut report = self.directory_report(directory);
+            let here = copies.iter().filter(|(other, _)| *other == id);
+            report.damaged.extend(here.map(|(_, damaged)| damaged.clone()));
+            report.damaged.sort_by_key(|damaged| damaged.range.start);
+            reports.push(report);
+        }
+        reports
     }
 
     fn directory_report(&self, directory: Directory) -> DirectoryReport {

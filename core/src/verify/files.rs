@@ -10,10 +10,10 @@ use spanlog_engine::disk::{EntryKind, is_denied, is_out_of_resources};
 use spanlog_engine::engine::deletions::decode_deletions;
 use spanlog_engine::engine::expirations::decode_expirations;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::files::envelope::{self, Kind};
 use spanlog_engine::files::{DELETIONS, FileKind, IfBad, StoreFile, is_unreadable, with_remedy};
 use spanlog_engine::index::checkpoint::{Floors, OffsetTable, QueueName, decode_losses};
 use spanlog_engine::index::missing::Loss;
+use spanlog_engine::log::Remembered;
 use spanlog_engine::log::{Ancestry, decode_damage, read_acknowledged};
 use spanlog_engine::options::Options as EngineOptions;
 use spanlog_engine::recovery::Survey;
@@ -85,8 +85,7 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         }
         FileKind::LastBackup => {
             if let Some(bytes) = disk.read(path)? {
-                envelope::decode::<i64>(Kind::LastBackup, &bytes)
-                    .map_err(|error| error.at(path))?;
+                Remembered::decode(&bytes).map_err(|error| error.at(path))?;
             }
         }
         FileKind::Losses => return losses(path, survey, log.end),

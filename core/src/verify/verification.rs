@@ -416,7 +416,11 @@ impl Verification {
         let damage = self.scan.damage(stop, next);
         match next {
             Some(next) => self.scan.continue_at(next),
-            None => self.scan.advance_to(self.survey.records_end()?.max(self.survey.flushed())),
+            None => {
+                let written = self.survey.end_of_last_record(at)?.unwrap_or(at);
+                let known = self.survey.records_end()?.max(self.survey.flushed());
+                self.scan.advance_to(written.max(known));
+            }
         }
         let end = self.scan.position();
         self.report.add_unreadable(at..end);

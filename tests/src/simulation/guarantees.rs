@@ -12,7 +12,7 @@ use super::moved::{check_moved, holds_all_jobs};
 use super::view::View;
 use super::world::World;
 use super::{Fault, listed, topics};
-use crate::known_faults::known_fault;
+use crate::known_faults::names;
 
 listed! {
     /// A guarantee, with its number in that document.
@@ -103,7 +103,7 @@ impl Guarantee {
 impl World {
     /// Records the symptom of an entry of `tests/known-faults.md`.
     pub fn excuse(&mut self, name: &'static str) {
-        known_fault(name, false);
+        assert!(names().contains(&name), "`{name}` is neither a known fault nor a limit");
         if self.known_faults.insert(name) {
             self.note(format!("  known fault: {name}"));
         }

@@ -334,7 +334,8 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     Guarantee::Backup.require("close the backup", target.close())?;
     let disk = Arc::clone(&world.backup.insert(backup).disk);
     copied??;
-    ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
+    let notes = source_disk.replacements(&world.root.join(".spanlog/backed-up"));
+    ensure!(Looking, source_disk.changes() == notes, "a backup changed its source");
     for (path, bytes) in finished {
         let is_right = disk.read(&path)? == Some(bytes);
         ensure!(Guarantee::Backup, is_right, "an update has changed {path:?}");

@@ -505,7 +505,13 @@ pub fn trim_before(world: &mut World, before: u64) -> Checked {
     for message in &mut world.model.messages {
         message.may_expire |= message.place(0).is_some_and(|place| place.end <= before);
     }
-    let start = world.any_store().trim(Position::new(before))?.get();
+    let is_root_frozen = world.has_many_disks && world.scheduler.is_frozen(&world.root);
+    let waited_ms = world.scheduler.waited_ms();
+    let outcome = world.any_store().trim(Position::new(before));
+    let waited_ms = world.scheduler.waited_ms() - waited_ms;
+    let is_in_time = waited_ms <= MAX_ROOT_STALL_MS || !is_root_frozen;
+    ensure!(FailingDisk, is_in_time, "a trim waited {waited_ms} ms for the frozen root");
+    let start = outcome?.get();
     world.check_guarantees()?;
     let saved = world.model.start;
     // Handles may disagree on whether an abandoned range is part of the log.

@@ -93,7 +93,7 @@ impl fmt::Display for Summary {
         }
         for (name, seeds) in &self.excused {
             let first = seeds.iter().min().expect("a seed has added the name");
-            writeln!(f, "{:>7} with the known fault `{name}`, first seed {first}", seeds.len())?;
+            writeln!(f, "{:>7} with the exception `{name}`, first seed {first}", seeds.len())?;
         }
         for (subject, violations) in &by_subject {
             writeln!(f, "{:>7} failed: {subject}", violations.len())?;

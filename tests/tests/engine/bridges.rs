@@ -270,8 +270,8 @@ fn many_new_queues_keep_their_offsets() {
 }
 
 #[test]
-fn ceilings_begin_with_the_second_directory() {
-    let (machine, store) = running(bare_options().directory("/d0"));
+fn ceilings_begin_with_the_second_disk() {
+    let (machine, store) = running(bare_options());
     assert!(machine.mem.stat(Path::new(CEILINGS)).unwrap().is_none());
     store.add_directory(&"/d1".into()).unwrap();
     store.run(Task::Checkpoint).unwrap();

@@ -1,5 +1,6 @@
 //! A corrupt record costs no other message in seeks, lookups, retention and dead letters.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::embedding::Task;
@@ -7,9 +8,8 @@ use spanlog::read::{Boundary, KeyQuery};
 use spanlog::{
     Cursor, CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Receipt, Store,
 };
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{TOPIC, options};
+use spanlog_tests::small_store::{TOPIC, open, options};
 
 const COUNT: usize = 100;
 const DAY: Duration = Duration::from_secs(86_400);
@@ -153,15 +153,72 @@ fn a_redrive_leaves_only_a_damaged_letter_dead() {
     }
 }
 
-#[test]
-fn a_corrupt_job_is_reported_after_a_move() {
-    let subject = Subject::new();
-    let _cursor = subject.cursor();
-    subject.flip(subject.receipts[0].position, BODY);
+/// Has cleaning move all jobs, and delete the segments that they were in.
+fn move_jobs(subject: &Subject) {
+    let end = subject.store.watermarks().unwrap().appended;
     for _ in 0..COUNT {
         subject.store.append(&Message::new("other", 0, &[7; 1000])).unwrap();
     }
     subject.first_after_cleaning(31 * DAY);
-    assert!(subject.store.watermarks().unwrap().start > Position::ZERO);
-    known_fault("moved-job-stays-corrupt", subject.store.scrub().unwrap().damaged_bytes > 0);
+    assert!(subject.store.watermarks().unwrap().start >= end);
+}
+
+fn count_damage(store: &Store) -> usize {
+    store.disks().unwrap().iter().map(|disk| disk.damaged.len()).sum()
+}
+
+/// Returns a store with a backup, whose first job is corrupt and has been moved twice.
+fn with_corrupt_copy(flip: Flip) -> (Subject, Cursor) {
+    let subject = Subject::new();
+    let cursor = subject.cursor();
+    subject.store.backup("/backup").unwrap();
+    subject.flip(subject.receipts[0].position, flip);
+    for _ in 0..2 {
+        move_jobs(&subject);
+        assert_eq!(count_damage(&subject.store), 1, "{flip:?}");
+    }
+    (subject, cursor)
+}
+
+#[test]
+fn a_corrupt_job_is_reported_after_a_move_until_a_restore_heals_it() {
+    for flip in [MAGIC, BODY, LATER_TIME] {
+        let (subject, cursor) = with_corrupt_copy(flip);
+        let reader = open(&subject.machine.mem, options().read_only(true)).unwrap();
+        assert_eq!(count_damage(&reader), 1, "{flip:?}");
+        let restored = subject.store.restore("/backup").unwrap();
+        assert_eq!((restored.messages, restored.damaged), (1, Vec::new()), "{flip:?}");
+        assert_eq!(count_damage(&subject.store), 0, "{flip:?}");
+        let job = cursor.get(Duration::ZERO).unwrap().unwrap();
+        assert_eq!(job.lease().offset, QueueOffset::ZERO);
+        let disk = Arc::new(subject.machine.mem.crash(&mut || false));
+        let store = open(&disk, options()).unwrap();
+        let cursor = store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap();
+        let jobs = cursor.poll(ReadLimits::new().max_messages(COUNT), Duration::ZERO).unwrap();
+        assert_eq!(jobs.iter().filter(|job| job.decode_verified().is_ok()).count(), COUNT);
+    }
+}
+
+#[test]
+fn a_backup_without_the_original_leaves_a_moved_job_corrupt() {
+    let (subject, _cursor) = with_corrupt_copy(BODY);
+    subject.store.backup("/later").unwrap();
+    assert_eq!(subject.store.restore("/later").unwrap().damaged.len(), 1);
+}
+
+#[test]
+fn a_moved_job_that_has_failed_because_it_is_corrupt_can_be_restored_and_sent_back() {
+    let (subject, cursor) = with_corrupt_copy(BODY);
+    assert_eq!(fail_all(&cursor), COUNT);
+    assert_eq!(count_damage(&subject.store), 1);
+    assert_eq!(subject.store.restore("/backup").unwrap().messages, 1);
+    assert_eq!(cursor.redrive(None).unwrap(), COUNT as u64);
+}
+
+#[test]
+fn a_corrupt_copy_is_no_damage_once_its_job_is_finished() {
+    let (subject, cursor) = with_corrupt_copy(BODY);
+    let jobs = cursor.poll(ReadLimits::new().max_messages(1), Duration::ZERO).unwrap();
+    cursor.ack(jobs.iter().next().unwrap().lease()).unwrap();
+    assert_eq!(count_damage(&subject.store), 0);
 }

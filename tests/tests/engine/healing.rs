@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::config::Role;
 use spanlog::embedding::Task;
@@ -13,7 +14,6 @@ use spanlog::{
     CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
 };
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{self, ROOT, TOPIC, files, fixed_clock, open};
 
@@ -201,11 +201,41 @@ fn a_bad_sector_at_the_end_of_the_log_is_healed() {
 }
 
 #[test]
-fn the_part_of_an_offline_segment_that_a_backup_has_is_readable() {
+fn an_ordered_cursor_waits_for_the_part_of_a_removed_segment_that_a_backup_has() {
     let subject = Subject::with(&options());
+    let ordered = CursorOptions::new().ordered(true);
+    let cursor = subject.store.cursor(TOPIC, "billing", ordered).unwrap();
+    let take = || -> spanlog::Result<Option<u64>> {
+        let delivery = cursor.poll(ReadLimits::new().max_messages(1), Duration::ZERO)?;
+        let lease = delivery.iter().next().map(|job| job.lease());
+        lease.iter().try_for_each(|lease| cursor.ack(*lease))?;
+        Ok(lease.map(|lease| lease.offset.get()))
+    };
+    (0..13).for_each(|offset| assert_eq!(take().unwrap(), Some(offset)));
     subject.machine.mem.lose(Path::new("/d1"));
     subject.store.restore("/old").unwrap();
-    known_fault("partial-backup-needs-a-removal", !missing(&subject.store).contains(&13));
+    assert!(missing(&subject.store).contains(&13));
+    let barrier = subject.machine.disk.pause(Operation::Link);
+    let (restored, early) = std::thread::scope(|scope| {
+        let restore = scope.spawn(|| subject.store.remove_and_restore("/d1", "/old"));
+        barrier.wait();
+        let early = take();
+        barrier.wait();
+        (restore.join().unwrap().unwrap(), early)
+    });
+    assert_eq!(early.unwrap_err().kind(), ErrorKind::Offline);
+    assert_eq!(restored.messages, 7);
+    (13..20).for_each(|offset| assert_eq!(take().unwrap(), Some(offset)));
+    assert_eq!((0..2).find_map(|_| take().unwrap()), Some(26));
+}
+
+#[test]
+fn a_directory_is_not_removed_for_a_backup_that_does_not_exist() {
+    let subject = Subject::with(&options());
+    subject.machine.mem.lose(Path::new("/d1"));
+    let error = subject.store.remove_and_restore("/d1", "/nothing").unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Invalid);
+    assert!(subject.store.losses().unwrap().iter().all(|loss| loss.is_offline));
 }
 
 #[test]

@@ -33,6 +33,7 @@ mod journal_size;
 mod known_faults;
 mod large_stores;
 mod left_behind;
+mod limits;
 mod looking;
 mod lookup;
 mod losses;

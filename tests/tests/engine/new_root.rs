@@ -409,5 +409,5 @@ fn a_manifest_that_a_frozen_disk_writes_late_does_not_undo_a_later_one() {
 
 #[test]
 fn a_new_root_knows_the_ends_of_many_queues_that_a_command_has_trimmed() {
-    assert_eq!(crate::known_faults::next_offset_in_a_new_root(|_| {}), 1);
+    assert_eq!(crate::limits::next_offset_in_a_new_root(|_| {}), 1);
 }

@@ -262,7 +262,7 @@ fn a_torn_tail_is_saved_and_truncated() {
     let base = end / 4096 * 4096;
     let dirs = ["/d0", "/d1", "/d2"].map(|dir| Path::new(dir).join(format!("{base:020}")));
     let path = dirs.into_iter().find(|path| disk.stat(path).unwrap().is_some()).unwrap();
-    disk.flip(&path, end - base - 1, 0xFF).unwrap();
+    disk.corrupt(&path, end - base - 1, &[0]).unwrap();
     let before = disk.read(&path).unwrap().unwrap();
     let (verification, plan) = plan(&disk).unwrap();
     assert!(verification.is_sound());

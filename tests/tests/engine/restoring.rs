@@ -7,13 +7,13 @@ use std::time::Duration;
 use spanlog::config::OnDamage;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
-use spanlog::repair::{RepairPlan, Verification};
+use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
-use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation};
+use spanlog_tests::known_faults::known_limit;
 use spanlog_tests::small_store::{self, ROOT, TOPIC, files, fixed_clock, open};
 
-use crate::known_faults::{copy, trim_all};
+use crate::known_faults::{abandon, copy, trim_all};
 
 /// They fill three segments of 13 messages, and half of another one.
 const COUNT: usize = 46;
@@ -170,10 +170,140 @@ fn the_replacement_of_an_unfinished_segment_can_crash_at_any_point() {
 
 #[test]
 fn a_store_opens_after_a_kill_although_its_last_sector_is_bad() {
-    let (disk, store, _) = backed_up();
-    let place = locate(&store, store.watermarks().unwrap().appended);
-    let faulty = with_bad_sector(&Arc::new(disk.kill()), place);
-    known_fault("damaged-end-of-a-crash", open(&faulty, skipping()).is_ok());
+    let (disk, store, positions) = backed_up();
+    let end = store.watermarks().unwrap().appended;
+    let disk = Arc::new(disk.kill());
+    let store = open(&with_bad_sector(&disk, locate(&store, end)), skipping()).unwrap();
+    let receipt = store.append(&Message::new(TOPIC, 0, b"next")).unwrap();
+    assert!(end < receipt.position && COUNT as u64 <= receipt.queue_offset.get());
+    // Nothing can show that the rest of the sector was empty.
+    let damaged = store.restore(BACKUP).unwrap().damaged;
+    assert!(damaged.iter().all(|one| end <= one.range.start && one.range.end <= end + 4096));
+    let batch = store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
+    let found: Vec<_> = batch.iter().map(|one| one.decode_verified().unwrap().position()).collect();
+    assert_eq!(found[..COUNT], positions);
+}
+
+/// Returns the disk of a store that was killed before it has indexed its last, durable message, and
+/// the place of that. It is the second one of its queue.
+fn killed_with_last(options: Options) -> (Arc<MemDisk>, (PathBuf, u64)) {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options.clone()).unwrap();
+    append(&store, "rare", 1);
+    store.close().unwrap();
+    let store = open(&disk, options.clone()).unwrap();
+    let receipt = store.append_durable(&Message::new("rare", 0, &[7; 2300])).unwrap();
+    let killed = Arc::new(disk.kill());
+    let place = locate(&store, receipt.position);
+    let target = Store::open_on(killed.clone(), fixed_clock(), BACKUP, on_one_disk()).unwrap();
+    copy(&store, &target).unwrap();
+    target.close().unwrap();
+    (killed, place)
+}
+
+fn on_one_disk() -> Options {
+    small_store::bare_options().segment_size(SEGMENT_BYTES)
+}
+
+#[test]
+fn a_flipped_bit_in_the_last_record_does_not_pass_for_a_torn_write() {
+    for options in [options(), on_one_disk()] {
+        let (disk, place) = killed_with_last(options.clone());
+        flip(&disk, &place);
+        assert_eq!(open(&disk, options.clone()).unwrap_err().kind(), ErrorKind::Corrupt);
+        let store = open(&disk, options.clone().on_damage(OnDamage::Skip)).unwrap();
+        let receipt = store.append(&Message::new("rare", 0, b"next")).unwrap();
+        assert_eq!(receipt.queue_offset.get(), 2);
+        assert_eq!(store.restore(BACKUP).unwrap().damaged, []);
+        store.close().unwrap();
+        assert_eq!(readable(&open(&disk, options).unwrap(), "rare"), 3);
+    }
+}
+
+#[test]
+fn a_repair_gives_up_a_corrupt_last_record() {
+    let (disk, place) = killed_with_last(options());
+    flip(&disk, &place);
+    let mut check = Verification::on(disk.clone(), fixed_clock(), ROOT, &options()).unwrap();
+    check.run().unwrap();
+    assert!(!check.is_sound());
+    RepairPlan::of(&check).unwrap().apply().unwrap();
+    assert_eq!(readable(&open(&disk, options()).unwrap(), "rare"), 1);
+}
+
+#[test]
+fn a_new_root_takes_no_corrupt_last_record_for_a_torn_write() {
+    let (disk, place) = killed_with_last(options());
+    flip(&disk, &place);
+    disk.lose(Path::new(ROOT));
+    let refused = open(&Arc::new(disk.kill()), options().adopt(true));
+    assert_eq!(refused.unwrap_err().kind(), ErrorKind::Corrupt);
+    let store = open(&disk, skipping().adopt(true)).unwrap();
+    assert_eq!(store.append(&Message::new("rare", 0, b"next")).unwrap().queue_offset.get(), 2);
+}
+
+/// The rest of its size is that of a shorter record, which seems complete.
+#[test]
+fn a_last_record_whose_first_three_bytes_are_lost_with_their_sector_is_torn() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, on_one_disk()).unwrap();
+    let send = |len| store.append(&Message::new(TOPIC, 0, &vec![7; len])).unwrap();
+    let overhead = send(1).end.get() as usize - 1;
+    assert_eq!(send(1021 - 2 * overhead - 1).end.get(), 1021);
+    let (path, at) = locate(&store, send(500 - overhead).position);
+    let disk = Arc::new(disk.kill());
+    disk.corrupt(&path, at, &[0; 3]).unwrap();
+    assert_eq!(readable(&open(&disk, on_one_disk()).unwrap(), TOPIC), 2);
+}
+
+#[test]
+fn only_the_ceilings_know_the_offset_of_a_last_record_without_a_header() {
+    let next_offset = |options: Options| {
+        let (disk, (path, at)) = killed_with_last(options.clone());
+        disk.corrupt(&path, at + 36, &[0xff; 52]).unwrap();
+        let store = open(&disk, options.on_damage(OnDamage::Skip)).unwrap();
+        store.append(&Message::new("rare", 0, b"next")).unwrap().queue_offset.get()
+    };
+    assert!(next_offset(options()) >= 2);
+    known_limit("damaged-end-of-a-crash", next_offset(on_one_disk()) >= 2);
+}
+
+#[test]
+fn the_segments_of_an_interrupted_restore_are_only_offline_without_their_disk() {
+    let (original, store, positions) = backed_up();
+    let (lost, _) = locate(&store, positions[20]);
+    store.close().unwrap();
+    abandon(&original, lost.parent().unwrap()).close().unwrap();
+    let mut checked = 0;
+    for nth in 1.. {
+        let disk = Arc::new(original.kill());
+        let faulty = Arc::new(FaultDisk::new(disk.clone()));
+        let store = open(&faulty, small_store::bare_options()).unwrap();
+        faulty.fail_from(nth);
+        let is_complete = store.restore(BACKUP).is_ok();
+        let name = lost.file_name().unwrap();
+        for dir in ["/d0", "/d1", "/d2"].map(Path::new) {
+            let paths = [dir.join(name), dir.join(name).with_extension("moving")];
+            if paths.iter().any(|path| disk.stat(path).unwrap().is_some()) {
+                let disk = Arc::new(disk.kill());
+                disk.lose(dir);
+                for is_reader in [true, false] {
+                    let options = small_store::bare_options().allow_offline(true);
+                    let store = open(&disk, options.read_only(is_reader)).unwrap();
+                    store.refresh().unwrap();
+                    assert!(store.losses().unwrap().iter().all(|loss| loss.is_offline), "{nth}");
+                }
+                checked += 1;
+            }
+        }
+        // With all disks, the segment is either lost or restored.
+        let store = open(&Arc::new(disk.kill()), small_store::bare_options()).unwrap();
+        assert!(store.losses().unwrap().iter().all(|loss| !loss.is_offline), "{nth}");
+        if is_complete {
+            break;
+        }
+    }
+    assert!(checked > 1);
 }
 
 #[test]
@@ -362,21 +492,53 @@ fn a_record_that_was_left_out_after_an_expired_gap_follows_later() {
     assert_eq!((readable(&backup, "rare"), backup.losses().unwrap()), (3, Vec::new()));
 }
 
-#[test]
-fn a_snapshot_of_the_source_does_not_continue_a_later_backup() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
+/// Returns a store, and a snapshot of it that has continued, and has deleted all common records.
+fn store_and_snapshot(disk: &Arc<FaultDisk>, mem: &MemDisk) -> (Store, Store) {
+    let store = open(disk, options()).unwrap();
     append(&store, TOPIC, 5);
-    let snapshot = open(&Arc::new(disk.kill()), options()).unwrap();
+    store.flush().unwrap();
+    let snapshot = open(&Arc::new(mem.kill()), options()).unwrap();
     append(&snapshot, TOPIC, COUNT);
     trim_all(&snapshot);
     append(&store, TOPIC, 5);
-    store.backup(BACKUP).unwrap();
-    let backup = open_backup(&disk);
-    assert_eq!(copy(&snapshot, &backup).unwrap_err().kind(), ErrorKind::Invalid);
-    // The source does not remember such an update.
+    (store, snapshot)
+}
+
+#[test]
+fn a_snapshot_of_the_source_does_not_continue_a_later_backup() {
+    for is_complete in [false, true] {
+        let mem = Arc::new(MemDisk::new());
+        let (store, snapshot) = store_and_snapshot(&Arc::new(FaultDisk::new(mem.clone())), &mem);
+        let backup = open_empty_backup();
+        copy(&store, &backup).unwrap();
+        if !is_complete {
+            append(&store, TOPIC, 1);
+            drop(StoreCopy::new(&store, &backup).unwrap());
+        }
+        // What it remembers of other backups says nothing about this one.
+        snapshot.backup("/other").unwrap();
+        assert_eq!(copy(&snapshot, &backup).unwrap_err().kind(), ErrorKind::Invalid);
+        append(&store, TOPIC, COUNT);
+        trim_all(&store);
+        copy(&store, &backup).unwrap();
+    }
+}
+
+#[test]
+fn a_snapshot_passes_for_a_source_that_could_not_remember_its_backup() {
+    let mem = Arc::new(MemDisk::new());
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    let (store, snapshot) = store_and_snapshot(&disk, &mem);
+    store.wait_indexed().unwrap();
+    let backup = open_empty_backup();
+    let operation = Some(Operation::Replace);
+    disk.fail(Fault { operation, nth: 1, failure: Failure::Io, persistent: true });
     copy(&store, &backup).unwrap();
-    known_fault("snapshot-passes-for-its-source", copy(&snapshot, &backup).is_err());
+    known_limit("snapshot-passes-for-its-source", copy(&snapshot, &backup).is_err());
+}
+
+fn open_empty_backup() -> Store {
+    Store::open_on(Arc::new(MemDisk::new()), fixed_clock(), BACKUP, on_one_disk()).unwrap()
 }
 
 #[test]

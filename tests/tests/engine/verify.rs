@@ -260,7 +260,10 @@ fn a_killed_store_is_valid_and_its_torn_tail_is_reported() {
 
     let base = end / 4096 * 4096;
     let path = (0..3).map(|n| PathBuf::from(format!("/d{n}/{base:020}")));
-    let path = path.into_iter().find(|path| killed.flip(path, end - base - 5, 1).is_ok()).unwrap();
+    let path = path
+        .into_iter()
+        .find(|path| killed.corrupt(path, end - base - 5, &[0; 5]).is_ok())
+        .unwrap();
     let verification = verify(&killed).unwrap();
     let [finding] = verification.findings() else { panic!("{:?}", descriptions(&verification)) };
     assert_eq!((finding.kind, finding.is_damage), (FindingKind::TornTail, false));

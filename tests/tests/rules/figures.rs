@@ -45,6 +45,7 @@ const C_FUNCTIONS: Record = &[
     (2, "a scrub can be started and watched"),
     (1, "every language can make a backup"),
     (3, "a read does not search for tags, keys and ids, which few callers want"),
+    (1, "no ordered cursor may run between the removal of a disk and its restore"),
 ];
 
 /// A type with more methods does several jobs.

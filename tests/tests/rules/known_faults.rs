@@ -1,4 +1,4 @@
-//! Checks that each entry of `tests/known-faults.md` has a test that shows it.
+//! Checks that each known fault and each limit has a test that shows it.
 
 use spanlog_tests::known_faults::names;
 

@@ -72,17 +72,19 @@ pub fn command(step: &Step) -> Result<PathBuf> {
     Ok(home.join("spanlog"))
 }
 
-/// Returns the path of a `spanlog` command with the client of etcd. The client changes features of
-/// the core's dependencies, so this compiles the core again; for tests, without optimizing it.
+/// Returns the path of a `spanlog` command with the client of etcd. If the session builds the whole
+/// workspace, this reuses its core: `tests/Cargo.toml` enables what the client would change in it.
 pub fn command_with_etcd(step: &Step) -> Result<PathBuf> {
-    let profile = if step.session.profile == "dev" { "draft" } else { &step.session.profile };
-    let built = environment::target().join(profile_directory(profile));
+    let Session { profile, build: packages, .. } = step.session;
+    let built = build(step)?;
     let home = built.join("installed/etcd");
-    // The session's build may write the same file.
-    build(step)?;
+    let selection =
+        if packages.contains(&"--workspace") { "--workspace" } else { "--package=spanlog-cli" };
+    // First, because this build replaces that file.
+    command(step)?;
     step.session.step("build-etcd", |step| {
-        let build = cmd!(step.sh, "cargo build --locked --profile {profile}");
-        step.run(build.args(["--package=spanlog-cli", "--features=etcd"]))?;
+        let build = cmd!(step.sh, "cargo build --locked --profile {profile} {selection}");
+        step.run(build.args(["--bin=spanlog", "--features=spanlog-cli/etcd"]))?;
         Ok(step.sh.copy_file(built.join("spanlog"), step.sh.create_dir(&home)?)?)
     })?;
     Ok(home.join("spanlog"))

@@ -57,11 +57,11 @@ const SUITES: &[Suite] = &{
         row(System, "c-system", c_system, "valgrind, sanitizers, clang, CMake and librdkafka"),
         row(System, "counts", counts, "the instructions of an append, a read, a push and a job"),
         row(System, "fallbacks", fallbacks, "the code for macOS, on Linux"),
-        row(System, "lints", lints, "clippy, rustdoc, cargo-deny, ruff, actionlint and the site"),
         row(System, "monitoring", monitoring, "the live page in Chromium, alert rules, the unit"),
         row(System, "hardening", hardening, "systemd's filter of system calls; volumes in FUSE"),
         row(System, "bundlers", bundlers, "npm's choice of a platform, bundlers, test runners"),
         row(System, "demo", demo::test, "the scripts of `make demo`"),
+        row(System, "lints", lints, "clippy, rustdoc, cargo-deny, ruff, actionlint and the site"),
         row(Release, "debian", release::debian, "make demo, test and install on a minimal Debian"),
         row(Release, "interface", release::interface, "the C ABI and Rust API of the last release"),
         row(Release, "platforms", release::platforms, "all binary packages; takes Rust targets"),
@@ -125,6 +125,10 @@ pub fn run(session: &Session, tier: Tier, names: &[&str]) -> Result<ExitCode> {
         // The build does not always use all cores, and downloads mostly wait.
         if names.contains(&"python") {
             scope.spawn(|| session.step("python-tools", python_tools));
+        }
+        // It only computes, so it gets the time in which the others wait.
+        if names.contains(&"lints") {
+            scope.spawn(|| session.step("lints", lints));
         }
         for _ in 0..PARALLEL_SUITES {
             scope.spawn(|| {
@@ -261,17 +265,19 @@ fn lints(step: &Step) -> Result<()> {
         let actionlint = tools::conda(step, "actionlint=1.7.12")?;
         step.run(cmd!(sh, "{actionlint}/bin/actionlint .github/workflows/ci.yml"))
     });
-    let clippy = cmd!(sh, "cargo clippy --locked --workspace --all-targets");
+    // Cargo locks its directory for as long as it runs, which would hold up the other suites.
+    sh.set_var("CARGO_TARGET_DIR", environment::target().join("lints"));
+    let clippy = cmd!(sh, "nice -n 19 cargo clippy --locked --workspace --all-targets");
     step.check("clippy", clippy.args(["--features=spanlog-cli/etcd", "--", "-D", "warnings"]));
     step.check(
         "the crate without default features",
         cmd!(
             sh,
-            "cargo test --locked --profile draft --package spanlog --no-default-features
-             --test without_replication"
+            "nice -n 19 cargo test --locked --profile draft --package spanlog
+             --no-default-features --test without_replication"
         ),
     );
-    let rustdoc = cmd!(sh, "cargo doc --locked --workspace --no-deps");
+    let rustdoc = cmd!(sh, "nice -n 19 cargo doc --locked --workspace --no-deps");
     step.check("rustdoc", rustdoc.env("RUSTDOCFLAGS", "-D warnings"));
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 
+use crate::base::ranges::{intersection, joined};
 use crate::base::sync::Mutex;
 use crate::directory::allocate::Allocator;
 use crate::directory::configure::SavedOptions;
@@ -342,7 +343,11 @@ impl Directories {
         let bases = files.map(|found| found.base.get()).collect();
         let missing = inventory.prefixes.iter().filter(|found| found.old_file.is_none());
         let prefixes: Vec<_> = missing.map(|found| found.prefix.range.clone()).collect();
+        // The opening saves the registry before it has removed the restored ranges from the lost.
+        let restored =
+            intersection(&joined(registry.doubtful.clone()), &joined(registry.lost.clone()));
         registry.settle_doubts(&bases, &prefixes);
+        registry.doubtful = restored;
         true
     }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::base::crc::checksum;
 use crate::base::offsets::Position;
-use crate::base::ranges::joined;
+use crate::base::ranges::{joined, without};
 use crate::directory::retention::Directory;
 use crate::error::{Error, ErrorKind, Result};
 use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
@@ -51,6 +51,7 @@ pub struct Registry {
     /// calls them lost.
     pub(crate) expired: Vec<Range<u64>>,
     /// Ranges that were either in an abandoned directory or in another one that was missing too.
+    /// One that is also lost was being restored, and may be in any directory.
     pub(crate) doubtful: Vec<Range<u64>>,
     /// Ranges with records that recovery could not index. The queues have placeholders for them.
     pub bridged: Vec<Range<u64>>,
@@ -116,7 +117,16 @@ impl Registry {
     /// Records what is lost, and replaces the ranges in doubt.
     pub(crate) fn abandon(&mut self, abandoned: &Abandoned) {
         self.add_lost(&abandoned.lost);
-        self.doubtful.clone_from(&abandoned.doubtful);
+        self.doubtful =
+            without(&joined(abandoned.doubtful.clone()), &joined(abandoned.lost.clone()));
+    }
+
+    /// Takes the ranges that were being restored for offline if a directory is missing. Cursors
+    /// would otherwise skip messages that it may have.
+    pub(crate) fn await_restored(&mut self) {
+        if !self.doubtful.is_empty() && self.directories.iter().any(Directory::is_missing) {
+            self.lost = without(&joined(self.lost.clone()), &joined(self.doubtful.clone()));
+        }
     }
 
     /// Counts the ranges in doubt as lost, given the `bases` of the segments in all directories,

@@ -12,8 +12,9 @@ use std::sync::Arc;
 
 use super::Engine;
 use super::background::Checkpointer;
-use super::losses::{reconcile_losses, without};
+use super::losses::reconcile_losses;
 use crate::base::offsets::Position;
+use crate::base::ranges::without;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{OFFSET_TABLE, private_dir};
 use crate::index::checkpoint::OffsetTable;

@@ -113,9 +113,9 @@ pub(crate) fn lower_ceilings(engine: &Engine, table: Option<&OffsetTable>) {
     }
 }
 
-/// Returns true if the log could continue without a directory. A node leaves that to another one.
+/// Returns true if the root could outlast the end of the log. A node leaves that to another one.
 fn are_wanted(engine: &Engine) -> bool {
-    engine.directories.drives().has_several() && !is_replicated(&engine.log)
+    engine.directories.drives().may_outlive_root() && !is_replicated(&engine.log)
 }
 
 fn is_ahead(queue: &ConsumeQueue, table: &OffsetTable) -> bool {

@@ -34,12 +34,12 @@ impl Engine {
     ///
     /// `was_clean` is [`Recovery::was_clean`](crate::recovery::Recovery::was_clean). `save` writes
     /// the caller's own files, after the log has become durable and before the store is marked. In
-    /// a read-only store it is not called.
+    /// a read-only store it is not called. If it returns false, they still need a recovery.
     ///
     /// # Errors
     /// Those of the disk and of `save`. The files are closed anyway, and the next open recovers the
     /// store.
-    pub fn shut_down(&self, was_clean: bool, save: impl FnOnce() -> Result<()>) -> Result<()> {
+    pub fn shut_down(&self, was_clean: bool, save: impl FnOnce() -> Result<bool>) -> Result<()> {
         assert!(self.is_closed(), "an engine is closed before it is shut down");
         self.log.stop_appends();
         if is_backfilling(self) {
@@ -59,14 +59,13 @@ impl Engine {
     }
 }
 
-fn persist(engine: &Engine, was_clean: bool, save: impl FnOnce() -> Result<()>) -> Result<()> {
+fn persist(engine: &Engine, was_clean: bool, save: impl FnOnce() -> Result<bool>) -> Result<()> {
     // First, because the damage may make the rest fail.
     review_damage(engine);
     save_damage(engine);
     engine.log.left_behind().flush_and_report(|| {
         finish_log(engine)?;
-        save()?;
-        mark_clean(engine, was_clean)
+        if save()? { mark_clean(engine, was_clean) } else { Checkpointer::new(engine).write(false) }
     })
 }
 

@@ -238,6 +238,19 @@ pub fn report_damage(engine: &Engine, directory: u64) -> Vec<Damaged> {
     report
 }
 
+/// Describes damage that only the caller knows of, with the id of the directory that has it.
+#[must_use]
+pub fn describe_damage(
+    engine: &Engine,
+    range: Range<Position>,
+    reason: &str,
+) -> Option<(u64, Damaged)> {
+    let snapshot = engine.log.snapshot();
+    let (segment, _) = snapshot.file_at(range.start)?;
+    let path = segment.path().to_owned();
+    Some((segment.directory(), Damaged { range, path, reason: reason.to_owned() }))
+}
+
 fn has_root(engine: &Engine) -> bool {
     engine.directories.drives().root_failure().is_none()
 }

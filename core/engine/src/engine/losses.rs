@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
-use crate::base::ranges::joined;
+use crate::base::ranges::{intersection, joined, numbers, without};
 use crate::base::sync::MutexGuard;
 use crate::directory::{ChangeGuard, check_present, misleading_file};
 use crate::disk::Disk;
@@ -52,23 +52,6 @@ impl OffsetSet {
             }
         }
     }
-}
-
-/// Returns the parts of `ranges` that are not in `others`. Both are in order.
-#[must_use]
-pub fn without(ranges: &[Range<Position>], others: &[Range<Position>]) -> Vec<Range<Position>> {
-    let mut parts = Vec::new();
-    for range in ranges {
-        let mut at = range.start;
-        let first = others.partition_point(|other| other.end <= range.start);
-        for other in others[first..].iter().take_while(|other| other.start < range.end) {
-            parts.push(at..other.start);
-            at = at.max(other.end);
-        }
-        parts.push(at..range.end);
-    }
-    parts.retain(|part| !part.is_empty());
-    parts
 }
 
 /// The list of lost ranges, locked. No report is computed while it exists.
@@ -397,7 +380,7 @@ pub(crate) fn lost_gaps(engine: &Engine) -> Vec<Range<Position>> {
         return without(&gaps, &offline);
     }
     let lost = engine.directories.registry().lost_positions();
-    without(&gaps, &without(&gaps, &lost))
+    intersection(&gaps, &lost)
 }
 
 /// Removes the segments that exist from the lost ranges. They would otherwise count as lost again
@@ -417,7 +400,26 @@ pub(crate) fn forget_present(engine: &Engine, change: &ChangeGuard<'_>) -> Resul
         return Ok(());
     }
     change.save_registry(|registry| {
-        registry.lost = lost.iter().map(|range| range.start.get()..range.end.get()).collect();
+        registry.lost = numbers(&lost);
+        let restored = numbers(&without(&before, &lost));
+        registry.doubtful = without(&joined(registry.doubtful.clone()), &restored);
+    })
+}
+
+/// Saves that the lost ranges within `part` are about to get a file. Until [`forget_present`] has
+/// run, an opening without its directory could not tell otherwise.
+pub(crate) fn expect_present(
+    engine: &Engine,
+    change: &ChangeGuard<'_>,
+    part: &Range<Position>,
+) -> Result<()> {
+    let lost = engine.directories.registry().lost_positions();
+    let lost = numbers(&intersection(std::slice::from_ref(part), &lost));
+    if lost.is_empty() {
+        return Ok(());
+    }
+    change.save_registry(|registry| {
+        registry.doubtful = joined([&registry.doubtful[..], &lost].concat());
     })
 }
 

@@ -21,7 +21,7 @@ use crate::files::segment::{
     RecordBuffer, Segment, SegmentList, increment_end, search_map, written_chunks,
 };
 use crate::log::read_ahead::ReadAhead;
-use crate::record::{Content, Damage, MessageView, PADDING_BYTES, POSITION};
+use crate::record::{Content, Damage, MessageView, PADDING_BYTES, POSITION, claimed_size};
 
 /// Bytes that are read at a time.
 pub(super) const CHUNK_BYTES: u64 = 1024 * 1024;
@@ -327,6 +327,34 @@ pub fn may_lack_write(segments: &SegmentList, range: Range<Position>) -> Result<
         }
     }
     Ok(false)
+}
+
+/// Returns the end of the invalid record at `position` if all of it was written. It has then
+/// changed since, even if no other one follows.
+pub(crate) fn end_of_written(
+    segments: &SegmentList,
+    position: Position,
+) -> Result<Option<Position>> {
+    let Some(segment) = segments.find(position) else { return Ok(None) };
+    let map = segment.map()?;
+    let start = position - segment.base();
+    let mut header = [0; POSITION + 8];
+    if !segment.covers(position + header.len() as u64) || map.read(start, &mut header).is_err() {
+        return Ok(None);
+    }
+    let Some(size) = claimed_size(&header, position.get()) else { return Ok(None) };
+    // The first bytes of the size may be in a sector of their own that was lost.
+    let alone = (SECTOR_BYTES - start % SECTOR_BYTES) as usize;
+    if alone < 4 && header[..alone].iter().all(|&byte| byte == 0) {
+        return Ok(None);
+    }
+    let end = position + size;
+    // Read first, because another process may be writing it. No record with a checksum ends with 0.
+    let mut last = [0];
+    if !segment.covers(end) || map.read(start + size - 1, &mut last).is_err() || last == [0] {
+        return Ok(None);
+    }
+    Ok(if may_lack_write(segments, position..end)? { None } else { Some(end) })
 }
 
 /// Returns true if a record at `position` has no head, but its position. That is what a process

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use crate::base::offsets::Position;
 use crate::directory::{Directories, set_aside};
 use crate::disk::{Disk, HEAD_BYTES};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::Result;
 use crate::files::segment::name::segment_paths;
 use crate::files::segment::{Segment, create_segment_file, used_bytes, written_chunks};
 use crate::log::examine::Examiner;
+use crate::log::fill::MIN_FILLER_BYTES;
 use crate::log::sectors::{MAX_LOCATED_BYTES, SPOILED_HEAD, Sectors};
+use crate::record::{PADDING_BYTES, padding};
 
 /// Where a log ends, relative to one of its segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,11 +78,17 @@ pub(crate) fn renew_segment(
             continue;
         }
         // A record that lacks bytes must pass neither for valid nor for a torn end.
-        let head = match end {
-            KnownEnd::Flushed => [0; HEAD_BYTES],
-            KnownEnd::Unknown if bytes.end == len => return Err(hidden_end(segment, bytes.start)),
-            KnownEnd::Unknown | KnownEnd::Later => SPOILED_HEAD,
-        };
+        let head = if end == KnownEnd::Flushed { [0; HEAD_BYTES] } else { SPOILED_HEAD };
+        if end == KnownEnd::Unknown && bytes.end == len {
+            // The log may have ended anywhere in these sectors, so it continues in a new segment.
+            // The padding keeps the rest of this one from counting as damage.
+            let bad_end = sectors.bad.last().map_or(0, |bad| bad.end);
+            let at = bad_end.max(data_end).max(bytes.start + MIN_FILLER_BYTES);
+            if at + PADDING_BYTES <= len {
+                let left = u32::try_from(len - at).expect("a segment is shorter than 2 GiB");
+                new.write_at(at, &padding(left))?;
+            }
+        }
         new.write_at(bytes.start, &head[..HEAD_BYTES.min((bytes.end - bytes.start) as usize)])?;
     }
     new.sync()?;
@@ -93,11 +101,4 @@ pub(crate) fn renew_segment(
     disk.rename(&moving, &plain)?;
     disk.sync_dir(dir)?;
     Ok(Some(aside))
-}
-
-fn hidden_end(segment: &Segment, at: u64) -> Error {
-    Error::new(ErrorKind::Io, "a bad sector hides where the log ended at the crash")
-        .with_advice("to give up its records, replace the file by a copy that ddrescue has made")
-        .at(segment.path())
-        .with_offset(at)
 }

@@ -33,6 +33,12 @@ impl WatermarksFile {
         self.content.lock().flushed
     }
 
+    /// Returns true if the store was closed cleanly. Requires: it is being opened.
+    #[must_use]
+    pub fn was_clean(&self) -> bool {
+        self.content.lock().clean
+    }
+
     /// Returns the latest forced deletions, if they have freed no space.
     pub(crate) fn unfreed(&self) -> Option<Unfreed> {
         self.content.lock().unfreed

@@ -8,12 +8,13 @@ use std::slice;
 use std::sync::Arc;
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
+use crate::base::ranges::without;
 use crate::engine::Engine;
 use crate::engine::append::append_at;
 use crate::engine::background::Checkpointer;
 use crate::engine::damage::review_damage;
 use crate::engine::losses::{
-    LossList, adopt_losses, describe, lost_gaps, missing_in, record_fillers, without,
+    LossList, adopt_losses, describe, lost_gaps, missing_in, record_fillers,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, MAX_EXPECTED_GAP, MAX_GAP};

@@ -473,6 +473,7 @@ impl ReadOnlyView {
         }
         let directories = Directories::find(disk, clock, budget, root, &options, registry)?;
         drop_applied_cuts(&directories);
+        directories.amend(|registry| registry.await_restored());
         Ok(directories)
     }
 

@@ -44,6 +44,8 @@ pub use crate::base::hash::java_hash;
 
 pub(crate) use encode::{checked_bytes, padding, stamp_checksum, stamp_fields, write_record};
 pub(crate) use properties::split_keys;
-pub(crate) use scan::{DLEDGER_PREFIX_BYTES, Search, classify_head, is_dledger_entry};
+pub(crate) use scan::{
+    DLEDGER_PREFIX_BYTES, Search, claimed_size, classify_head, is_dledger_entry,
+};
 pub(crate) use topic::is_directory_name;
 pub(crate) use view::{SIZE_PREFIX_BYTES, STORE_TIME_PREFIX_BYTES, check_size, store_ms_of};

@@ -3,7 +3,9 @@
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::unwrap_used))]
 
 use super::encode::padding;
-use super::layout::{MAGIC, MAGIC_PADDING, MAGIC_V1, MAGIC_V2, PADDING_BYTES, POSITION, SIZE};
+use super::layout::{
+    MAGIC, MAGIC_PADDING, MAGIC_V1, MAGIC_V2, MIN_RECORD_BYTES, PADDING_BYTES, POSITION, SIZE,
+};
 use super::view::{Damage, MessageView, check_size, parse_head};
 use crate::base::bytes::{read_i32, read_i64};
 
@@ -34,6 +36,16 @@ pub fn classify(rest: &[u8], position: u64) -> Content<'_> {
         },
         other => other,
     }
+}
+
+/// Returns the length in the `header` of an invalid record, if its magic or its stored position
+/// shows that one begins at `position`.
+#[must_use]
+pub(crate) fn claimed_size(header: &[u8], position: u64) -> Option<u64> {
+    let has_magic = matches!(read_i32(header, MAGIC)?, MAGIC_V1 | MAGIC_V2);
+    let has_position = position > 0 && u64::try_from(read_i64(header, POSITION)?) == Ok(position);
+    let size = u64::try_from(read_i32(header, SIZE)?).ok()?;
+    ((has_magic || has_position) && size >= MIN_RECORD_BYTES).then_some(size)
 }
 
 /// Like [`classify`], but does not verify checksums, for which every byte of a record is read.

@@ -21,6 +21,7 @@ mod prefixes;
 mod renewal;
 mod rewind;
 mod scan;
+mod skipped;
 mod survey;
 mod unwritten;
 

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use super::survey::{Survey, is_new_root};
 use crate::base::offsets::{NextOffsets, Position};
+use crate::base::ranges::without;
 use crate::directory::{
     Manifest, Policy, Registry, has_manifests, is_given, parse_label, read_registry, split_lists,
     with_logged, write_registry,
 };
 use crate::disk::{Disk, ok_unless_exhausted};
 use crate::engine::logged_checkpoint::LoggedCheckpoint;
-use crate::engine::losses::without;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::{FLOORS, LOSSES, PARKED, POLICY, private_dir};
 use crate::index::checkpoint::{Floors, OffsetTable};

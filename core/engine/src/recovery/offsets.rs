@@ -2,8 +2,9 @@
 //!
 //! A queue offset is never assigned twice. Every store is opened through this code, whatever
 //! repaired, copied or restored it, and each queue continues after the highest offset of which any
-//! file has evidence: the log, the queue's files, the offset table, the floors, or the list of
-//! deleted topics. The result is saved in the floors before any of that evidence is overwritten.
+//! file has evidence: the log, the queue's files, the offset table, the floors, the list of
+//! deleted topics, or a corrupt record. The result is saved in the floors before any of that
+//! evidence is overwritten.
 
 use std::ops::Range;
 
@@ -16,6 +17,7 @@ use crate::log::sum_lengths;
 use crate::options::OnDamage;
 use crate::record::MIN_RECORD_BYTES;
 use crate::recovery::scan::Recovery;
+use crate::recovery::skipped::add_skipped;
 use crate::recovery::survey::{Survey, fetches_gaps};
 
 impl Survey {
@@ -41,6 +43,7 @@ impl Survey {
     ) -> Result<()> {
         let end = report.end;
         let mut ends = self.saved_ends(end)?;
+        add_skipped(self, report, &mut ends)?;
         // If the files were not opened, only damage to the log can have left such entries.
         let is_damaged = !report.skipped.is_empty() || report.salvaged_records > 0;
         let checks_files = checks_files && (is_damaged || !self.queues.is_deferred());

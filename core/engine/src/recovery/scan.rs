@@ -13,14 +13,15 @@ use super::survey::{fetches_gaps, is_new_root};
 use super::unwritten::restore_unwritten;
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
+use crate::directory::with_logged;
 use crate::disk::is_device_error;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::RecordBuffer;
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::{Unopened, needs_rebuild};
 use crate::log::{
-    Damaged, Passage, Scan, Sectors, StopReason, is_spoiled, lacks_only_head, may_lack_write,
-    read_until_invalid,
+    Damaged, Passage, Scan, Sectors, StopReason, end_of_written, is_spoiled, lacks_only_head,
+    may_lack_write, read_until_invalid,
 };
 use crate::options::OnDamage;
 use crate::record::{Content, MessageView};
@@ -243,6 +244,10 @@ impl Survey {
             let Some(next) = next else {
                 // Do not reuse flushed positions, even if none of their records is left.
                 scan.advance_to(self.flushed());
+                if let Some(end) = self.end_of_last_record(at)? {
+                    // A restore can heal it.
+                    scan.advance_to(end);
+                }
                 break true;
             };
             scan.continue_at(next);
@@ -255,6 +260,20 @@ impl Survey {
         report.end = scan.position();
         // Also recreate an empty preallocated segment after the end, as RocketMQ leaves it.
         Ok(truncate || self.snapshot.last().is_some_and(|last| report.end < last.base()))
+    }
+
+    /// Returns the end of the invalid record at `at`, if spanlog has written all of it and no clean
+    /// close shows where the log ends.
+    pub fn end_of_last_record(&self, at: Position) -> Result<Option<Position>> {
+        // RocketMQ writes the head of a record first, and does not zero what it truncates.
+        let is_own = match &self.watermarks {
+            Some(saved) => !saved.clean,
+            None if is_new_root(self) => {
+                with_logged(&self.directories, |logged| logged.has_own_records)?
+            }
+            None => false,
+        };
+        if is_own { end_of_written(&self.snapshot, at) } else { Ok(None) }
     }
 
     /// Returns true if the log ends at `at`, where a scan stopped, and the bytes there are the
@@ -276,6 +295,9 @@ impl Survey {
             && may_be_unflushed(self, at..next)?
         {
             return Ok(true);
+        }
+        if next.is_none() && self.end_of_last_record(at)?.is_some() {
+            return Ok(false);
         }
         if self.clean {
             // Only the remains of a failed write may follow, and no queue may refer to a later

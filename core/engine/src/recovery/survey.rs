@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use crate::base::offsets::Position;
+use crate::directory::Registry;
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
     drop_applied_cuts, drop_outdated_cuts, holds_segments, is_lost, manifest_watermarks,
@@ -314,6 +315,7 @@ impl Survey {
             let lost = saved_losses(disk.as_ref(), root)?;
             directories.amend(|registry| registry.add_lost(&lost));
         }
+        directories.amend(Registry::await_restored);
         // Before the segments are listed: those below it are never replaced.
         let acknowledged = read_acknowledged(disk.as_ref(), &private_dir(root).join(ACKNOWLEDGED))?;
         let watermarks = read_watermarks(disk.as_ref(), root)?;

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::{Placement, Role};
+use spanlog::config::Placement;
 use spanlog::embedding::{Next, Task};
-use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::internal::disk::MemDisk;
 use spanlog::read::KeyQuery;
 use spanlog::repair::Verification;
 use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
@@ -18,32 +18,10 @@ use spanlog_tests::small_store::{
     options,
 };
 
-use super::{abandon, active_directory, copy, has_alarm, open_backup, with_id};
-use crate::journal_damage::{JOURNAL, KEYS, Log, killed, offset_of};
+use super::{abandon, active_directory, with_id};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const DAY_MS: i64 = 24 * 3600 * 1000;
-
-#[test]
-fn zeros_in_the_last_sector_of_a_journal_are_reported() {
-    let disk = killed(Log::Empty);
-    disk.corrupt(JOURNAL.as_ref(), offset_of(&disk, KEYS - 1) / 512 * 512, &[0; 1024]).unwrap();
-    let store = open(&disk, bare_options()).unwrap();
-    known_fault("last-flush-passes-for-torn", has_alarm(&store));
-}
-
-#[test]
-fn a_corrupt_sector_in_the_only_image_of_a_journal_costs_only_its_entries() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, bare_options()).unwrap();
-    store.set_state("first", Some(&[7; 2000])).unwrap();
-    store.set_state("second", Some(b"1")).unwrap();
-    let disk = Arc::new(disk.kill());
-    disk.corrupt(JOURNAL.as_ref(), 512, &[0; 512]).unwrap();
-    let store = open(&disk, bare_options()).unwrap();
-    assert!(has_alarm(&store));
-    known_fault("bad-journal-needs-a-repair", store.state("second").is_ok());
-}
 
 /// Returns options with which the directories take turns.
 fn rotating_options() -> Options {
@@ -141,35 +119,6 @@ fn keeps_its_end(offset: u64) -> bool {
     forget_end(&disk);
     let end = abandon(&disk, &last).watermarks().unwrap().appended;
     end.get() < 1 << 28
-}
-
-#[test]
-fn the_segments_of_an_interrupted_restore_are_only_offline_without_their_disk() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..100);
-    copy(&store, &open_backup(&disk, "/backup")).unwrap();
-    let active = active_directory(&store);
-    drop(store);
-    let mut others = ["/d0", "/d1", "/d2"].map(Path::new).into_iter().filter(|dir| *dir != active);
-    let store = abandon(&disk, others.next().unwrap());
-    let target = others.next().unwrap();
-    store.set_role(&active, Role::Retiring).unwrap();
-    let path = Path::new("/store/.spanlog/store");
-    let registry = disk.read(path).unwrap().unwrap();
-    store.restore("/backup").unwrap();
-    drop(store);
-    // The registry is saved last.
-    disk.write(path, &registry);
-    let is_only_offline = || {
-        let disk = Arc::new(disk.kill());
-        disk.lose(target);
-        let store = open(&disk, bare_options().allow_offline(true)).unwrap();
-        store.losses().unwrap().iter().all(|loss| loss.is_offline)
-    };
-    known_fault("restored-segment-seems-lost", is_only_offline());
-    open(&disk, bare_options()).unwrap().close().unwrap();
-    assert!(is_only_offline());
 }
 
 /// Seed 28004415.

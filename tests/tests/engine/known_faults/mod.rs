@@ -11,12 +11,9 @@ use std::sync::Arc;
 use spanlog::internal::disk::{Clock, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{Message, Result, Store};
-use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{NOW_MS, TOPIC, bare_options, open};
 
 use crate::active_disk::active_directory;
-
-pub use disks::next_offset_in_a_new_root;
 
 pub fn open_backup(disk: &Arc<MemDisk>, root: &str) -> Store {
     let options = bare_options().deliver(false);
@@ -43,8 +40,4 @@ pub fn abandon(disk: &Arc<MemDisk>, dir: &Path) -> Store {
 
 fn with_id(id: &str) -> Message<'_> {
     Message::new(TOPIC, 0, b"pay").id(id)
-}
-
-fn has_alarm(store: &Store) -> bool {
-    alarm(&store.inspect().unwrap()).is_some()
 }

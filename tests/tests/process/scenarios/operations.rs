@@ -42,6 +42,7 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("set_role", set_role),
     ("remove_directory", remove_directory),
     ("restore", restore),
+    ("remove_and_restore", remove_and_restore),
     ("backup", backup),
     ("drain", drain),
     ("plan_rebalance", plan_rebalance),
@@ -193,6 +194,12 @@ fn remove_directory(store: &Store, step: &Value, folder: &Path) -> Result<Value>
 fn restore(store: &Store, step: &Value, folder: &Path) -> Result<Value> {
     let backup = folder.join(text(step, "backup"));
     store.restore(backup).map(|response| json!(response))
+}
+
+fn remove_and_restore(store: &Store, step: &Value, folder: &Path) -> Result<Value> {
+    let path = folder.join(text(step, "path"));
+    let backup = folder.join(text(step, "backup"));
+    store.remove_and_restore(path, backup).map(|response| json!(response))
 }
 
 fn backup(store: &Store, step: &Value, folder: &Path) -> Result<Value> {

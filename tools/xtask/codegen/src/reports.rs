@@ -43,6 +43,7 @@ const NOT_REPORTS: &[&str] = &[
     "Pass",
     "QueueRecord",
     "ReadLimits",
+    "Remembered",
     "SavedWatermarks",
     "SentMessage",
     "Settings",

@@ -43,8 +43,8 @@ pub struct Ancestry {
     pub time_ms: Option<i64>,
     /// The ranges that were left out since then, and that the list of losses does not have yet.
     pub omitted: Vec<Range<Position>>,
-    /// The source has saved that time as the one of its last backup.
-    pub is_remembered: bool,
+    /// The source remembers that this copy may have its log up to here.
+    pub remembered: Position,
 }
 
 impl Ancestry {
@@ -167,7 +167,7 @@ mod tests {
             end,
             time_ms: Some(2),
             omitted: Vec::new(),
-            is_remembered: true,
+            remembered: Position::new(1),
         };
         let bytes = envelope::encode(Kind::Ancestry, &ancestry);
         assert_eq!(

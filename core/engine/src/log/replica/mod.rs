@@ -5,6 +5,7 @@ mod acks;
 mod lineage;
 mod peers;
 mod raw;
+mod remembered;
 mod rounds;
 
 pub use acknowledged_file::read_acknowledged;
@@ -12,6 +13,7 @@ pub use acks::{Acks, Term};
 pub use lineage::{Ancestry, Descent, Lineage};
 pub use peers::{FailedFile, Peers};
 pub use raw::{RawLog, not_the_end};
+pub use remembered::Remembered;
 
 use crate::log::{Log, LogState};
 

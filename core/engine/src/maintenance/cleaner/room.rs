@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::base::offsets::Position;
+use crate::directory::BoundedRoot;
 use crate::directory::retention::{Capacity, Directory, SegmentDecision};
 use crate::disk::lacks_space;
 use crate::engine::Engine;
@@ -142,7 +143,8 @@ impl Cleaner {
     /// Has cleaning do one step. Returns false if it can free nothing.
     fn clean_once(&self) -> bool {
         let shortage = self.engine.directories.shortage();
-        if !shortage.is_short() {
+        // Cleaning could not save the start of the log.
+        if !shortage.is_short() || BoundedRoot::check(&self.engine.directories).is_err() {
             return false;
         }
         let before = self.progress.counts();
@@ -160,7 +162,9 @@ impl Cleaner {
             if self.progress.wait(before, SLICE) || self.engine.is_closed() {
                 return;
             }
-            let is_online = self.engine.directories.all().iter().all(Directory::is_online);
+            let directories = &self.engine.directories;
+            let is_online = directories.all().iter().all(Directory::is_online)
+                && directories.drives().root_failure().is_none();
             if !is_online && slice >= MAX_SLICES_OFFLINE {
                 return;
             }
@@ -173,6 +177,9 @@ impl Cleaner {
         let Counts { obstacle, failure, .. } = self.progress.counts();
         if !self.engine.directories.shortage().is_short() {
             return error;
+        }
+        if let Some(failure) = self.engine.directories.drives().root_failure() {
+            return error.with_advice(&format!("cleaning needs the root: {failure}"));
         }
         if let Some(failure) = failure {
             return error.with_advice(&format!("cleaning fails: {failure}"));

@@ -6,9 +6,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::evidence::{Sample, Verdict, foreign};
+use super::evidence::{Sample, Verdict, foreign, is_other_record};
 use super::healer::{current_needs, heal_ranges};
-use super::source::{SegmentFile, Source};
+use super::source::{Kind, SegmentFile, Source, Window};
 use crate::base::offsets::Position;
 use crate::directory::read_registry;
 use crate::disk::{Access, EntryKind, PRIVATE_DIR, is_inaccessible};
@@ -18,6 +18,7 @@ use crate::files::segment::name::parse_segment_file;
 use crate::files::segment::{Segment, SegmentLocation};
 use crate::files::{KEYS, QUEUES};
 use crate::index::missing::Restoration;
+use crate::log::LogState;
 use crate::maintenance::cleaner::Cleaner;
 
 /// Number of levels below a backup's path in which segment files are looked for.
@@ -32,6 +33,71 @@ const NO_DIRECTORY: u64 = u64::MAX;
 /// `Invalid` if there is no backup, an error of its files if something is still missing, or one of
 /// [`heal_ranges`].
 pub fn restore_backup(engine: &Engine, path: &Path, cleaner: &Cleaner) -> Result<Restoration> {
+    let sets = open_sets(engine, path)?;
+    let sources: Vec<_> = sets.iter().map(|set| set as &dyn Source).collect();
+    if engine.log.status.is(LogState::EndMissing) {
+        // The healer refuses this state, and the caller may then give a directory up.
+        check_same_log(engine, &sets)?;
+    }
+    let result = heal_ranges(engine, &current_needs(engine)?, &sources, Some(cleaner))?;
+    if result.bytes == 0 {
+        // Otherwise a wrong path would go unnoticed until its records are needed.
+        check_same_log(engine, &sets)?;
+    }
+    match sets.iter().find_map(|set| set.error.take()) {
+        Some(error) if !result.missing.is_empty() || !result.damaged.is_empty() => Err(error),
+        _ => Ok(result),
+    }
+}
+
+/// Returns the valid record at `positions`, which retention has deleted, from the backup at `path`.
+/// `remains` are its corrupt bytes.
+///
+/// # Errors
+/// `Invalid` if there is no backup, `Foreign` if it has another log, or an error of its files.
+pub fn read_deleted(
+    engine: &Engine,
+    path: &Path,
+    positions: Range<Position>,
+    remains: &[u8],
+) -> Result<Option<Vec<u8>>> {
+    let len = engine.options.segment_size;
+    if positions.end.get() > (positions.start.get() / len + 1) * len {
+        return Ok(None);
+    }
+    let mut outcome = Ok(None);
+    for set in open_sets(engine, path)? {
+        let mut window = Window::new(engine, &set, positions.end);
+        let Some(item) = window.item(positions.start) else {
+            outcome = set.error.take().map_or(outcome, Err);
+            continue;
+        };
+        if item.kind != Kind::Record || item.positions != positions {
+            continue;
+        }
+        let verdict = Sample::after(engine, positions.end).compare(engine, &set);
+        if verdict == Verdict::Different
+            || verdict == Verdict::Unknown && is_other_record(remains, &item.view())
+        {
+            return Err(foreign(&set, positions.start));
+        }
+        return Ok(Some(item.bytes));
+    }
+    outcome
+}
+
+/// Fails with `Foreign` if the first records that the log and a backup both have differ.
+fn check_same_log(engine: &Engine, sets: &[FileSet]) -> Result<()> {
+    if let [set] = sets
+        && let Some((&first, _)) = set.files.range(engine.log.start()..).next()
+        && Sample::after(engine, first).compare(engine, set) == Verdict::Different
+    {
+        return Err(foreign(set, first));
+    }
+    Ok(())
+}
+
+fn open_sets(engine: &Engine, path: &Path) -> Result<Vec<FileSet>> {
     let mut sets: Vec<FileSet> = Vec::new();
     for found in find_files(engine, path)? {
         let base = found.base;
@@ -43,20 +109,7 @@ pub fn restore_backup(engine: &Engine, path: &Path, cleaner: &Cleaner) -> Result
         let segment = Segment::existing(&engine.disk, &engine.budget, found, Access::Read);
         sets[index].files.insert(base, SegmentFile::new(engine, &Arc::new(segment)));
     }
-    let sources: Vec<_> = sets.iter().map(|set| set as &dyn Source).collect();
-    let result = heal_ranges(engine, &current_needs(engine)?, &sources, Some(cleaner))?;
-    // Otherwise a wrong path would go unnoticed until its records are needed.
-    if let [set] = &sets[..]
-        && result.bytes == 0
-        && let Some((&first, _)) = set.files.range(engine.log.start()..).next()
-        && Sample::after(engine, first).compare(engine, set) == Verdict::Different
-    {
-        return Err(foreign(set, first));
-    }
-    match sets.iter().find_map(|set| set.error.take()) {
-        Some(error) if !result.missing.is_empty() || !result.damaged.is_empty() => Err(error),
-        _ => Ok(result),
-    }
+    Ok(sets)
 }
 
 /// At most one file for each segment. A backup has more if it was made during a move or a failover.

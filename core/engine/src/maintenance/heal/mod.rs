@@ -19,6 +19,6 @@ mod merge;
 mod segment;
 mod source;
 
-pub use files::restore_backup;
+pub use files::{read_deleted, restore_backup};
 pub use healer::{heal, heal_from_old_files, heal_ranges, needs};
 pub use source::Source;

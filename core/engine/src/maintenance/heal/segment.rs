@@ -17,12 +17,13 @@ use super::entries::Entries;
 use super::merge::{Fate, Merge, Piece, Supplier};
 use super::source::{SegmentFile, Source, is_present};
 use crate::base::offsets::Position;
+use crate::base::ranges::without;
 use crate::directory::retention::Directory;
 use crate::directory::{ChangeGuard, Limit, OldFiles};
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::engine::damage::save_damage;
-use crate::engine::losses::{LossList, announce_return, forget_present, lost_gaps, without};
+use crate::engine::losses::{LossList, announce_return, expect_present, forget_present, lost_gaps};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::segment::name::is_moving;
@@ -401,6 +402,7 @@ impl<'a> SegmentHealer<'a> {
             };
             // An entry may point into a gap, but not into a filler.
             if !is_readable {
+                expect_present(engine, change, &part)?;
                 update()?;
             }
             let is_installed = match place {

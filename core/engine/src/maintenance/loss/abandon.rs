@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
+use crate::base::ranges::{numbers, without};
 use crate::directory::retention::Directory;
 use crate::directory::{Abandoned, Leaving, without_segments};
 use crate::disk::{is_device_error, is_out_of_resources};
@@ -22,7 +23,7 @@ use crate::engine::ceilings::{MAX_MISSING_SEGMENTS, read_ceilings};
 use crate::engine::deletions::recover_deletions;
 use crate::engine::losses::{
     LossList, assigned_end, forget_present, losses_path, lost_gaps, needs_reopening,
-    reconcile_losses, without,
+    reconcile_losses,
 };
 use crate::engine::torn::take_back_prefix;
 use crate::error::{Error, ErrorKind, Result};
@@ -349,7 +350,9 @@ fn abandoned_with(engine: &Engine, directory: Option<u64>, was_clean: bool) -> R
     if directory.is_none_or(|id| engine.directories.drives().is_unlisted(id)) {
         let open = without(&missing, &engine.directories.registry().lost_positions());
         doubtful.extend(numbers(&without(&open, &lost)));
-        for prefix in snapshot.prefixes().iter().filter(|one| one.source.is_none()) {
+        for prefix in
+            snapshot.prefixes().iter().filter(|one| one.source.is_none() && !one.is_lost())
+        {
             doubtful.push(prefix.range.start.get()..prefix.range.end.get());
         }
     }
@@ -538,10 +541,6 @@ fn scan_to_padding(segment: &Arc<Segment>, from: Position) -> Result<Option<Posi
         return Ok(None);
     }
     Ok(Some(end.min(segment.end())))
-}
-
-fn numbers(ranges: &[Range<Position>]) -> Vec<Range<u64>> {
-    ranges.iter().map(|range| range.start.get()..range.end.get()).collect()
 }
 
 /// Returns why a directory cannot be removed even without segments: a file in any directory has yet

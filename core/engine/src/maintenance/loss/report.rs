@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
+use crate::base::ranges::without;
 use crate::engine::Engine;
-use crate::engine::losses::{LossList, OffsetSet, describe, lost_gaps, without};
+use crate::engine::losses::{LossList, OffsetSet, describe, lost_gaps};
 use crate::error::Result;
 use crate::index::checkpoint::MissingRange;
 use crate::index::missing::{Loss, LostMessages, ReportKey};

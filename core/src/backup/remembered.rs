@@ -1,0 +1,58 @@
+//! Reads and changes what the source of a backup has [`Remembered`].
+
+use std::path::PathBuf;
+
+use spanlog_engine::directory::{BoundedRoot, registry_path};
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::files::{LAST_BACKUP, is_unreadable, private_dir};
+use spanlog_engine::log::Remembered;
+
+use crate::store::LocalStore;
+
+pub fn read_remembered(source: &LocalStore) -> Result<Remembered> {
+    match source.disk.read(&path_of(source))? {
+        Some(bytes) => Remembered::decode(&bytes),
+        None => Ok(Remembered::default()),
+    }
+}
+
+/// Changes the file durably, also that of a store that was opened read-only. Returns false if the
+/// store must not or cannot be changed.
+pub fn remember(source: &LocalStore, change: impl FnOnce(&mut Remembered)) -> bool {
+    try_remember(source, change).unwrap_or_else(|error| {
+        log::warn!("the store cannot remember this backup: {error}");
+        false
+    })
+}
+
+fn try_remember(source: &LocalStore, change: impl FnOnce(&mut Remembered)) -> Result<bool> {
+    let disk = source.disk.as_ref();
+    let root = source.engine.root();
+    // A store of RocketMQ gets no file of spanlog.
+    if disk.is_read_only(root) || disk.stat(&registry_path(root))?.is_none() {
+        return Ok(false);
+    }
+    BoundedRoot::check(source.engine.directories())?;
+    let path = path_of(source);
+    let old = match read_remembered(source) {
+        Err(error) if error.kind() == ErrorKind::Corrupt || is_unreadable(disk, &path) => {
+            Remembered { is_partial: true, ..Remembered::default() }
+        }
+        read => read?,
+    };
+    let mut new = old.clone();
+    change(&mut new);
+    if new != old {
+        disk.replace(&path, &new.encode())?;
+    }
+    Ok(true)
+}
+
+fn path_of(source: &LocalStore) -> PathBuf {
+    private_dir(source.engine.root()).join(LAST_BACKUP)
+}
+
+/// Returns the id by which a source remembers this backup.
+pub fn id_of(backup: &LocalStore) -> u64 {
+    backup.engine.directories().registry().store
+}

@@ -173,6 +173,7 @@ def test_a_deposed_leader_follows_although_its_disk_hangs(create_etcd, create_no
         key = etcd.ctl("get", "--print-value-only", f"/spanlog/orders/nodes/{leader.address}")
         group = state(etcd)
         is_final = group["floor"]["log_epoch"] == group["epoch"]
+        is_final = is_final and group["voters"] == group["stores"]
         return is_final and json.loads(key)["version"] == group["version"] and group
 
     group = wait_until(saved_state)
@@ -480,6 +481,33 @@ def test_a_member_of_a_restored_state_waits_for_a_node_that_knows_more(create_et
     other.serve(*flags(other, etcd))
     append(nodes, "second")
     assert [node.bodies() for node in nodes] == [["first", "second"]] * 3
+
+
+def test_two_of_five_nodes_continue_only_by_force(create_etcd, create_node):
+    """Otherwise the other three could not tell that a restored etcd is outdated."""
+    etcd = create_etcd()
+    nodes = [create_node(name) for name in "abcde"]
+    for node in nodes:
+        node.timeouts = ("--replication-timeout=5s",)
+        node.serve(*flags(node, etcd), SMALL_SEGMENTS)
+    wait_for_members(etcd, nodes)
+    wait_until(lambda: len(state(etcd)["voters"]) == len(nodes))
+    append(nodes, "first")
+    leader = find_leader(nodes)
+    follower, *lost = (node for node in nodes if node is not leader)
+    for node in lost:
+        node.process.send_signal(signal.SIGSTOP)
+    for node in lost:
+        node.kill()
+    keys = ("get", "--prefix", "--keys-only", "/spanlog/orders/nodes/")
+    wait_until(lambda: len(etcd.ctl(*keys).split()) == 2)
+    nodes = [leader, follower]
+    assert all(run(node, "append", "--topic=other", "x").returncode != 0 for node in nodes)
+
+    follower = wait_until(lambda: next((n for n in nodes if n.report()["leader"]), None))
+    follower.run("replication promote", "--force", "--apply")
+    append(nodes, "second")
+    assert [node.bodies() for node in nodes] == [["first", "second"]] * 2
 
 
 def test_a_second_deployment_with_the_same_names_has_to_wait(create_etcd, create_node):

@@ -14,7 +14,9 @@ use spanlog::embedding::{Assignment, NodeRole};
 use spanlog::report::ReplicationState::Leading;
 use spanlog::report::{FollowerReport, Promotion, Replication};
 
-use crate::doubt::{Doubt, OUTDATED, is_outdated};
+use crate::doubt::{
+    Doubt, OUTDATED, can_be_remembered, has_enough_voters, is_outdated, is_remembered,
+};
 use crate::election::{best, elect, needs_election, takeover_cost};
 use crate::keys::{Group, Memory, Node, Progress, View};
 use crate::pace::{Paces, connected};
@@ -22,8 +24,13 @@ use crate::pace::{Paces, connected};
 /// The lag up to which a follower may join the set, and the time that a member has to connect.
 const PROMPT_MS: u64 = 500;
 
+/// The absence after which a former member counts as removed. It outlasts a shutdown of one node
+/// after the other, so that any majority of them can start again.
+pub const FORGET_MS: u64 = 60_000;
+
 /// An incarnation that never connects. A leader waits for it while the key has too few members,
-/// because an election would not ask the other nodes for what they have acknowledged.
+/// because an election would not ask the other nodes for what they have acknowledged. It also
+/// stands for the members of earlier states, which a new leader does not know.
 const NOBODY: u64 = 1;
 
 /// What the agent has to do, in this order.
@@ -87,8 +94,10 @@ struct Leadership {
     assignment: Assignment,
     /// The followers that appends wait for, and when each was last connected.
     awaited: BTreeMap<u64, u64>,
-    /// The followers in all states since the last one that enough members remember.
+    /// The followers in all states since the last one that enough nodes remember.
     recent: BTreeSet<u64>,
+    /// The former members that are not registered, and since when.
+    departed: BTreeMap<String, u64>,
     paces: Paces,
 }
 
@@ -165,9 +174,7 @@ impl Decider {
         let facts = Facts { view: &view, report, now_ms };
         let mut decision = match lost {
             // The store keeps its role meanwhile, as it does without etcd.
-            Some(group) => {
-                Decision { swap: Some(Group { is_restored: true, ..group }), ..Decision::default() }
-            }
+            Some(group) => Decision { swap: Some(group), ..Decision::default() },
             None => self.decide_with_state(facts),
         };
         // If each node lacks a part of the log, they have to heal before one of them can lead.
@@ -308,7 +315,7 @@ impl Decider {
     fn decide_with_state(&mut self, facts: Facts<'_>) -> Decision {
         let Facts { view, report, .. } = facts;
         let Some(group) = &view.group else { return self.select_role(facts, false) };
-        let is_latest = self.doubt.is_resolved(view, group, report);
+        let is_latest = self.doubt.is_resolved(view, group);
         let mut decision = self.select_role(facts, is_latest);
         let Some(next) = decision.swap.as_mut().filter(|next| *next != group) else {
             return decision;
@@ -320,7 +327,8 @@ impl Decider {
         if next.leader != self.identity.name || next.epoch == group.epoch {
             return Decision { swap: None, ..decision };
         }
-        let names: Vec<&str> = group.stores.keys().map(String::as_str).collect();
+        let names: BTreeSet<&String> = group.voters.keys().chain(group.stores.keys()).collect();
+        let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
         wait(report, format!("most of the nodes {} must confirm etcd's state", names.join(", ")))
     }
 
@@ -360,7 +368,10 @@ impl Decider {
                 && !group.has(&self.identity.name, report.incarnation)
         });
         if may_lead && report.promotion == Promotion::Forced && !is_needless {
-            let next = match joined.filter(|group| is_latest && !is_outdated(view, group)) {
+            let is_intact = |group: &&Group| {
+                is_latest && !is_outdated(view, group) && can_be_remembered(view, group)
+            };
+            let next = match joined.filter(is_intact) {
                 Some(group) => succeed(view, group, &self.identity.name),
                 None => self.alone(facts),
             };
@@ -408,6 +419,7 @@ impl Decider {
         let epochs = view.nodes_of(group_id).map(|(_, node)| node.epoch);
         let epoch = epochs.chain(view.group.as_ref().map(|group| group.epoch)).max();
         let epoch = epoch.unwrap_or(0).saturating_add(1);
+        let stores = BTreeMap::from([(self.identity.name.clone(), self.memory.store)]);
         Group {
             group_id,
             epoch,
@@ -416,9 +428,9 @@ impl Decider {
             leader: self.identity.name.clone(),
             client_address: self.identity.client_address.clone(),
             in_sync: BTreeMap::from([(self.identity.name.clone(), report.incarnation)]),
-            stores: BTreeMap::from([(self.identity.name.clone(), self.memory.store)]),
+            voters: stores.clone(),
+            stores,
             stopped: BTreeMap::new(),
-            is_restored: false,
             known: view.group.as_ref().map(|group| group.known.clone()).unwrap_or_default(),
             min_followers: report.min_followers,
             floor: progress(report),
@@ -446,6 +458,7 @@ impl Decider {
             && heirs().all(|(name, _)| *name != group.leader)
             // Otherwise this would only stop nodes that work without etcd.
             && group.is_quorum(view.nodes_of(group.group_id).count())
+            && can_be_remembered(view, group)
             && !is_outdated(view, group);
         if group.leader == self.identity.name {
             return wait(report, "this node has led before its restart, and waits for a successor");
@@ -472,7 +485,7 @@ impl Decider {
             _ if may_swap_late && report.epoch == group.epoch => {
                 return Decision { swap: Some(group.clone()), ..Decision::default() };
             }
-            _ => Leadership::new(group, report, self.patience_ms, now_ms),
+            _ => Leadership::new(facts, group, self.patience_ms),
         };
         leadership.observe(facts, group);
         let mut wanted = leadership.recent.clone();
@@ -529,7 +542,11 @@ impl Decider {
     ) -> Group {
         let Facts { view, report, now_ms } = facts;
         let min_followers = report.min_followers;
-        let mut next = Group { min_followers, is_restored: false, ..group.clone() };
+        let mut next = Group { min_followers, ..group.clone() };
+        if is_remembered(view, group) {
+            next.voters.clone_from(&group.stores);
+        }
+        leadership.forget_departed(&mut next, now_ms);
         next.stores.insert(self.identity.name.clone(), self.memory.store);
         let too_slow = leadership.too_slow(report, group);
         for (name, node) in &view.nodes {
@@ -549,6 +566,7 @@ impl Decider {
         };
         let is_registered = |name: &str, incarnation| view.has(name, incarnation);
         let keeps_pace = |_: &str, incarnation| !too_slow.contains(&incarnation);
+        let has_voters = can_be_remembered(view, group);
         for is_kept in [&is_alive as &dyn Fn(&str, u64) -> bool, &is_registered, &keeps_pace] {
             let mut kept = next.in_sync.clone();
             kept.retain(|name, incarnation| {
@@ -556,7 +574,7 @@ impl Decider {
             });
             // Unless appends resume, a smaller set only has fewer nodes that can take over.
             let prompt = kept.values().filter(|&&incarnation| is_prompt(report, incarnation));
-            if next.is_quorum(prompt.count() + 1) {
+            if next.is_quorum(prompt.count() + 1) && has_voters {
                 next.in_sync = kept;
             }
         }
@@ -651,12 +669,19 @@ impl Decider {
 }
 
 impl Leadership {
-    fn new(group: &Group, report: &Replication, patience_ms: u64, now_ms: u64) -> Self {
+    fn new(facts: Facts<'_>, group: &Group, patience_ms: u64) -> Self {
+        let Facts { view, report, now_ms } = facts;
+        // A member saves a new epoch before it acknowledges anything, which is as good as
+        // remembering the state.
+        let is_member = |node: &Node| group.in_sync.values().any(|&one| one == node.incarnation);
+        let members_suffice =
+            report.epoch < group.epoch && has_enough_voters(view, group, is_member);
         let awaited = followers(group).into_iter().map(|incarnation| (incarnation, now_ms));
         Self {
             assignment: assignment(group, report),
             awaited: awaited.collect(),
-            recent: BTreeSet::new(),
+            recent: if members_suffice { BTreeSet::new() } else { BTreeSet::from([NOBODY]) },
+            departed: BTreeMap::new(),
             paces: Paces::new(patience_ms, now_ms),
         }
     }
@@ -664,14 +689,27 @@ impl Leadership {
     fn observe(&mut self, facts: Facts<'_>, group: &Group) {
         let Facts { view, report, now_ms } = facts;
         let members = followers(group);
-        let remembers =
-            |node: &&Node| members.contains(&node.incarnation) && node.version == group.version;
-        if group.is_quorum(view.nodes.values().filter(remembers).count() + 1) {
+        if is_remembered(view, group) {
             self.recent.clear();
         }
         self.recent.extend(&members);
         let is_running = |member| view.nodes.values().any(|node| node.incarnation == member);
         self.paces.observe(report, &members, is_running, now_ms);
+        let has_departed =
+            |name: &&String| !group.in_sync.contains_key(*name) && !view.nodes.contains_key(*name);
+        let since_ms = |name| self.departed.get(name).copied().unwrap_or(now_ms);
+        let departed = group.stores.keys().filter(has_departed);
+        self.departed = departed.map(|name| (name.clone(), since_ms(name))).collect();
+    }
+
+    /// Removes the stores that have long been absent, so that they are not missed as voters. As
+    /// many remain as it takes to outvote `min_followers` lost ones.
+    fn forget_departed(&self, next: &mut Group, now_ms: u64) {
+        let surplus = next.stores.len().saturating_sub(2 * next.min_followers as usize + 1);
+        let removed = self.departed.iter().filter(|(_, since_ms)| now_ms - **since_ms >= FORGET_MS);
+        for (name, _) in removed.take(surplus) {
+            next.stores.remove(name);
+        }
     }
 
     /// Returns the slow nodes, if enough members are much faster. Otherwise nothing would be won.

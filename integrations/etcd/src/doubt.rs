@@ -1,16 +1,18 @@
 //! Keeps a node from acting on a state of the group that etcd has got from a backup (decision 136).
 //!
 //! Each node remembers the latest state, and writes it to an etcd that lacks it. A leader stops
-//! waiting for a former member only after `min_followers` others remember that change. So a state
-//! is the latest one if enough of its stores know no other.
+//! waiting for a former member only after `min_followers` others, and half of the *voters*,
+//! remember that change. So a state is the latest one if most of its voters know no other.
+//!
+//! The voters are the stores of the group, but follow a change of those only once it is remembered.
+//! Until then, most of both have to answer, as in the joint consensus of Raft.
 //!
 //! A node asks them whenever it has connected to etcd. A backup also has the keys of nodes, so it
 //! begins a new *round*, and only keys that repeat its number are answers.
 
-use spanlog::report::Replication;
+use std::collections::BTreeMap;
 
 use crate::keys::{Group, Node, View};
-use crate::pace::connected;
 
 pub const OUTDATED: &str = "etcd lacks the state that this node knows: check --etcd and \
                             --etcd-prefix, or promote the node with the longest log by force";
@@ -41,8 +43,8 @@ impl Doubt {
     }
 
     /// Returns true if `group` is the latest state. That remains so for later ones.
-    pub fn is_resolved(&mut self, view: &View, group: &Group, report: &Replication) -> bool {
-        self.question.take_if(|&mut round| is_confirmed(view, group, report, round));
+    pub fn is_resolved(&mut self, view: &View, group: &Group) -> bool {
+        self.question.take_if(|&mut round| is_confirmed(view, group, round));
         !self.is_open()
     }
 
@@ -52,10 +54,10 @@ impl Doubt {
     }
 }
 
-/// Returns true if a node without followers has a doubt that the registered ones cannot resolve.
+/// Returns true if a node has a doubt that the registered ones cannot resolve.
 pub fn lacks_answers(view: &View, node: &Node) -> bool {
     // Every registered node has answered the round before the first one.
-    let can_be_confirmed = |group| is_confirmed(view, group, &Replication::default(), 0);
+    let can_be_confirmed = |group| is_confirmed(view, group, 0);
     node.is_in_doubt && !view.group.as_ref().is_none_or(can_be_confirmed)
 }
 
@@ -68,56 +70,49 @@ pub fn is_outdated(view: &View, group: &Group) -> bool {
     })
 }
 
-/// The answers of some stores.
-#[derive(Clone, Copy, Debug, Default)]
-struct Tally {
-    stores: usize,
-    /// The stores whose nodes have answered, perhaps from another store.
-    answers: usize,
-    /// The stores that have answered themselves.
-    witnesses: usize,
+/// Returns true if so many voters `count` that the others cannot confirm a state without them.
+pub fn has_enough_voters(view: &View, group: &Group, count: impl Fn(&Node) -> bool) -> bool {
+    let nodes = view.identify(group, &group.voters);
+    let is_missing = |name: &&String| !nodes.get(name).is_some_and(|node| count(node));
+    let missing = group.voters.keys().filter(is_missing).count();
+    // Even a small group has to survive the loss of `min_followers` nodes.
+    2 * missing <= group.voters.len() || !group.is_quorum(missing)
 }
 
-impl Tally {
-    /// Adds at most `limit` stores of `other`, beginning with its witnesses.
-    fn add(self, other: Self, limit: usize) -> Self {
-        Self {
-            stores: self.stores + other.stores.min(limit),
-            answers: self.answers + other.answers.min(limit),
-            witnesses: self.witnesses + other.witnesses.min(limit),
-        }
-    }
-
-    fn confirms(self, group: &Group) -> bool {
-        let others = self.stores - self.witnesses;
-        // With many more nodes than `min_followers` needs, a minority may have continued alone.
-        // That is only assumed if etcd is known to have lost data.
-        let has_majority = self.witnesses > others && !group.is_restored;
-        let has_few_others = self.witnesses > 0 && !group.is_quorum(others);
-        // A store that was replaced has forgotten everything, and waiting for it is useless.
-        has_majority || has_few_others || self.answers == self.stores
-    }
+/// Returns true if enough voters are registered to remember a change.
+pub fn can_be_remembered(view: &View, group: &Group) -> bool {
+    has_enough_voters(view, group, |node| [0, group.group_id].contains(&node.group_id))
 }
 
-fn is_confirmed(view: &View, group: &Group, report: &Replication, round: u64) -> bool {
-    let nodes = view.identify(group);
-    let mut members = Tally::default();
-    let mut former = Tally::default();
-    for (name, &store) in &group.stores {
-        // A follower cannot know more than its leader, whether it reaches etcd or not.
-        let member = group.in_sync.get(name);
-        let follows = member.is_some_and(|&member| connected(report, member).is_some());
+/// Returns true if no earlier state can be confirmed anymore. Requires: the caller leads `group`.
+pub fn is_remembered(view: &View, group: &Group) -> bool {
+    let remembers = |node: &Node| node.group_id == group.group_id && node.version == group.version;
+    let followers = view.nodes.iter().filter(|(name, node)| {
+        **name != group.leader && group.has(name, node.incarnation) && remembers(node)
+    });
+    group.is_quorum(followers.count() + 1) && has_enough_voters(view, group, remembers)
+}
+
+fn is_confirmed(view: &View, group: &Group, round: u64) -> bool {
+    // A later state may have made the stores its voters.
+    let confirms = |stores| has_answers(view, group, stores, round);
+    confirms(&group.voters) && confirms(&group.stores) && !is_outdated(view, group)
+}
+
+/// Returns true if so many of `stores` have answered that the others cannot have continued alone.
+fn has_answers(view: &View, group: &Group, stores: &BTreeMap<String, u64>, round: u64) -> bool {
+    let nodes = view.identify(group, stores);
+    // The stores whose nodes have answered, perhaps from another store.
+    let mut answers = 0;
+    // The stores that have answered themselves.
+    let mut witnesses = 0;
+    for (name, store) in stores {
         let answer = nodes.get(name).filter(|node| node.round >= round);
-        let tally = if member.is_some() { &mut members } else { &mut former };
-        tally.stores += 1;
-        tally.answers += usize::from(follows || answer.is_some());
-        tally.witnesses += usize::from(follows || answer.is_some_and(|node| node.store == store));
+        answers += usize::from(answer.is_some());
+        witnesses += usize::from(answer.is_some_and(|node| node.store == *store));
     }
-    // Former members beyond the usual size of a group may have been removed for good.
-    let usual_size = 2 * group.min_followers as usize + 1;
-    let usual = members.add(former, usual_size.saturating_sub(members.stores));
-    let all = members.add(former, former.stores);
-    let has_all_members = members.witnesses > 0 && members.witnesses == members.stores;
-    let suffices = if group.is_restored { has_all_members } else { usual.confirms(group) };
-    (suffices || all.confirms(group)) && !is_outdated(view, group)
+    let others = stores.len() - witnesses;
+    let has_few_others = witnesses > 0 && !group.is_quorum(others);
+    // A store that was replaced has forgotten everything, and waiting for it is useless.
+    witnesses > others || has_few_others || answers == stores.len()
 }

@@ -50,9 +50,6 @@ pub struct Group {
     /// Counts the changes of this state. Unlike etcd's revision, it survives the loss of etcd.
     #[serde(default)]
     pub version: u64,
-    /// True if a node has written this state from its memory, until the others have confirmed it.
-    #[serde(default)]
-    pub is_restored: bool,
     /// The last epoch that began by force, or 0. Earlier logs may have records that the group
     /// lacks.
     pub forced_epoch: u64,
@@ -62,9 +59,12 @@ pub struct Group {
     /// The names and incarnations of the members, including the leader. Each of these incarnations
     /// has flushed all acknowledged records.
     pub in_sync: BTreeMap<String, u64>,
-    /// The stores of the members by name, and of former ones that no node has replaced.
+    /// The stores of the members by name, and of former ones until they are replaced or forgotten.
     #[serde(default)]
     pub stores: BTreeMap<String, u64>,
+    /// The `stores` of the last state that enough nodes remember (`doubt.rs`).
+    #[serde(default)]
+    pub voters: BTreeMap<String, u64>,
     /// The incarnations among the members that have stopped, and the ends of their logs. A log that
     /// reaches one of these has all acknowledged records.
     #[serde(default)]
@@ -197,16 +197,20 @@ impl View {
         })
     }
 
-    /// Returns the registered node for each present or former member: the one with its store, or
-    /// else the one with its name. No node stands for two.
-    pub fn identify<'a>(&'a self, group: &'a Group) -> BTreeMap<&'a String, &'a Node> {
+    /// Returns the registered node for each member, and for each of `stores`: the one with its
+    /// store, or else the one with its name. No node stands for two.
+    pub fn identify<'a>(
+        &'a self,
+        group: &'a Group,
+        stores: &'a BTreeMap<String, u64>,
+    ) -> BTreeMap<&'a String, &'a Node> {
         let mut found = BTreeMap::new();
         let mut others: Vec<_> = self.nodes.iter().collect();
         for (needs_store, needs_name) in [(true, true), (true, false), (false, true)] {
             // The members first, because the votes of the others do not count.
-            for member in group.in_sync.keys().chain(group.stores.keys()) {
+            for member in group.in_sync.keys().chain(stores.keys()) {
                 let is_match = |(name, node): &(&String, &Node)| {
-                    let has_store = group.stores.get(member) == Some(&node.store);
+                    let has_store = stores.get(member) == Some(&node.store);
                     (has_store || !needs_store) && (*name == member || !needs_name)
                 };
                 if !found.contains_key(member)
@@ -221,7 +225,7 @@ impl View {
 
     /// Like [`View::identify`], for the members. Each has the incarnation that is in sync.
     pub fn members<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = (u64, &'a Node)> {
-        let found = self.identify(group).into_iter();
+        let found = self.identify(group, &group.stores).into_iter();
         found.filter_map(|(name, node)| Some((*group.in_sync.get(name)?, node)))
     }
 }
@@ -258,12 +262,17 @@ impl Group {
         }
         self.in_sync.insert(name.to_owned(), node.incarnation);
         self.stores.insert(name.to_owned(), node.store);
+        // A voter with a new disk already counts by its name.
+        self.voters.entry(name.to_owned()).and_modify(|store| *store = node.store);
     }
 
     /// Makes this the state after `previous`.
     pub fn follow_on(&mut self, previous: &Self) {
         self.version = self.version.max(previous.version).saturating_add(1);
-        self.is_restored = false;
+        // So few have acknowledged nothing, and the group must not depend on its first leader.
+        if !previous.is_quorum(previous.voters.len()) {
+            self.voters.clone_from(&self.stores);
+        }
         self.stopped.retain(|stopped, _| self.in_sync.values().any(|member| member == stopped));
     }
 

@@ -507,7 +507,9 @@ def test_two_of_five_nodes_continue_only_by_force(create_etcd, create_node):
     follower = wait_until(lambda: next((n for n in nodes if n.report()["leader"]), None))
     follower.run("replication promote", "--force", "--apply")
     append(nodes, "second")
-    assert [node.bodies() for node in nodes] == [["first", "second"]] * 2
+    # A message that was not acknowledged may survive.
+    for node in nodes:
+        assert [body for body in node.bodies() if body != "x"] == ["first", "second"]
 
 
 def test_a_second_deployment_with_the_same_names_has_to_wait(create_etcd, create_node):

@@ -238,7 +238,7 @@ fn a_minority_continues_when_one_more_node_returns() {
 fn a_minority_continues_by_force() {
     let mut world = World::new(0, 5, 1);
     let [member, ref lost @ ..] = world.followers()[..] else { panic!() };
-    lost.to_vec().into_iter().for_each(|at| world.kill(at));
+    lost.iter().for_each(|&at| world.kill(at));
     world.run(3 * LEASE_MS);
     world.machines[member].forced_ms = world.now_ms + 2 * TICK_MS;
     assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
@@ -278,6 +278,20 @@ fn new_nodes_do_not_outvote_the_old_ones() {
     world.restore_etcd(backup);
     old.iter().for_each(|&at| world.start(at));
     assert!(world.acknowledges_within(LEASE_MS + 1000) && !world.has_lost);
+}
+
+#[test]
+fn empty_nodes_count_as_the_voters_whose_addresses_they_have() {
+    for first in 0..3 {
+        let mut world = World::new(0, 3, 1);
+        for at in [first, (first + 1) % 3] {
+            world.kill(at);
+            world.machines[at].disk = Disk::default();
+        }
+        assert!(!world.acknowledges_within(3 * LEASE_MS));
+        world.start(first);
+        assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
+    }
 }
 
 #[test]

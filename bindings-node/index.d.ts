@@ -1020,8 +1020,8 @@ export class Store {
   /**
    * Removes an offline directory, and restores its messages from a backup in the same call.
    *
-   * Ordered cursors wait until it returns. So they skip only the messages that the backup lacks,
-   * which are lost as after {@link Store.removeDirectory}.
+   * Ordered cursors wait until the restore has succeeded, or the store is reopened. So they skip
+   * only the messages that the backup lacks. Those are lost, as with {@link Store.removeDirectory}.
    *
    * @param path Path of one of the store's directories.
    * @param backup As for {@link Store.restore}.

@@ -550,8 +550,8 @@ impl Store {
 
     /// Removes an offline directory, and restores its messages from a backup in the same call.
     ///
-    /// Ordered cursors wait until it returns. So they skip only the messages that the backup lacks,
-    /// which are lost as after remove_directory.
+    /// Ordered cursors wait until the restore has succeeded, or the store is reopened. So they skip
+    /// only the messages that the backup lacks. Those are lost, as with remove_directory.
     ///
     /// Args:
     ///     path: Path of one of the store's directories.

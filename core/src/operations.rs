@@ -587,7 +587,8 @@ table::operations! {
     /// Removes an offline directory, and restores its messages from a backup in the same call.
     ///
     /// Ordered cursors wait until the restore has succeeded, or the store is reopened. So they skip
-    /// only the messages that the backup lacks, which are lost as after [`Store::remove_directory`].
+    /// only the messages that the backup lacks. Those are lost, as with
+    /// [`Store::remove_directory`].
     ///
     /// # Arguments
     /// - `path`: path of one of the store's directories.

@@ -475,8 +475,9 @@ pub extern "C" fn spanlog_store_restore(
 
 /// Removes an offline directory, and restores its messages from a backup in the same call.
 ///
-/// Ordered cursors wait until it returns. So they skip only the messages that the backup lacks,
-/// which are lost as after spanlog_store_remove_directory().
+/// Ordered cursors wait until the restore has succeeded, or the store is reopened. So they skip
+/// only the messages that the backup lacks. Those are lost, as with
+/// spanlog_store_remove_directory().
 ///
 /// Arguments:
 /// - `path`: path of one of the store's directories.

@@ -36,7 +36,7 @@ fn try_remember(source: &LocalStore, change: impl FnOnce(&mut Remembered)) -> Re
     let path = path_of(source);
     let old = match read_remembered(source) {
         Err(error) if error.kind() == ErrorKind::Corrupt || is_unreadable(disk, &path) => {
-            Remembered { is_partial: true, ..Remembered::default() }
+            Remembered::partial()
         }
         read => read?,
     };

@@ -463,8 +463,8 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Says that the first frame of a new file is durable. Its corruption would otherwise pass for a
-    /// torn write, and the twin for the current half.
+    /// Says that the first frame of a new file is durable. Its corruption would otherwise pass for
+    /// a torn write, and the twin for the current half.
     fn confirm_image(&mut self) {
         let Some(file) = self.file.clone().filter(|_| self.end <= self.limit) else { return };
         let durable = self.end - SEAL_BYTES as u64;

@@ -17,8 +17,8 @@ use spanlog_engine::directory::{
 use spanlog_engine::disk::{Clock, Lock};
 use spanlog_engine::engine::losses::announce_fillers;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::files::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
-use spanlog_engine::log::{can_fill, fill, resize, save_bytes, save_file};
+use spanlog_engine::files::{JOURNAL, LAST_BACKUP, LOCK, REPLICATION, discard, private_dir};
+use spanlog_engine::log::{Remembered, can_fill, fill, resize, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::recovery::{Survey, can_finish_move, can_renew, finish_move, renew};
 
@@ -434,7 +434,13 @@ impl RepairPlan {
                 *has_new_segment = true;
             }
             RepairAction::SetAside { path } => saved.push(set_aside(disk, path)?),
-            RepairAction::Discard { path } => discard(disk, path)?,
+            RepairAction::Discard { path } => {
+                discard(disk, path)?;
+                if *path == private_dir(&self.survey.root).join(LAST_BACKUP) {
+                    // Otherwise the store would pass for a snapshot from before its backups.
+                    disk.replace(path, &Remembered::partial().encode())?;
+                }
+            }
             RepairAction::TruncateTail { range, .. } => saved.push(self.save(range)?),
             RepairAction::Pad { range, .. } => {
                 saved.push(self.save(range)?);

@@ -19,7 +19,7 @@ use spanlog_engine::log::{
 };
 use spanlog_engine::options::Table;
 use spanlog_engine::record::MessageView;
-use spanlog_engine::recovery::{Survey, pass_bad_sector, scan_from};
+use spanlog_engine::recovery::{Survey, end_of_last_record, pass_bad_sector, scan_from};
 
 use crate::finding::{Finding, FindingKind, VerificationReport};
 use crate::handle::Store;
@@ -417,7 +417,7 @@ impl Verification {
         match next {
             Some(next) => self.scan.continue_at(next),
             None => {
-                let written = self.survey.end_of_last_record(at)?.unwrap_or(at);
+                let written = end_of_last_record(&self.survey, at)?.unwrap_or(at);
                 let known = self.survey.records_end()?.max(self.survey.flushed());
                 self.scan.advance_to(written.max(known));
             }

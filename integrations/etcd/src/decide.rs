@@ -15,7 +15,8 @@ use spanlog::report::ReplicationState::Leading;
 use spanlog::report::{FollowerReport, Promotion, Replication};
 
 use crate::doubt::{
-    Doubt, OUTDATED, can_be_remembered, has_enough_voters, is_outdated, is_remembered,
+    Doubt, OUTDATED, can_be_remembered, has_enough_voters, is_epoch_remembered, is_outdated,
+    is_remembered,
 };
 use crate::election::{best, elect, needs_election, takeover_cost};
 use crate::keys::{Group, Memory, Node, Progress, View};
@@ -290,14 +291,15 @@ impl Decider {
             group.leader == self.identity.name && group.has(&group.leader, report.incarnation)
         });
         let has_history = leads || Some(report.start) <= report.leader_start;
+        let known = self.memory.group.as_ref();
         Node {
             incarnation: report.incarnation,
             store: self.memory.store,
             site: self.identity.site.clone(),
             client_address: self.identity.client_address.clone().filter(|_| is_staying),
             group_id: report.group_id,
-            epoch: report.epoch,
-            version: self.memory.group.as_ref().map_or(0, |group| group.version),
+            epoch: report.epoch.max(known.map_or(0, |group| group.epoch)),
+            version: known.map_or(0, |group| group.version),
             round,
             is_in_doubt: self.doubt.is_open(),
             can_lead: report.can_lead && is_staying && !self.memory.is_clone,
@@ -321,8 +323,11 @@ impl Decider {
             return decision;
         };
         next.follow_on(group);
-        if is_latest || next.forced_epoch > group.forced_epoch {
+        if next.forced_epoch > group.forced_epoch {
             return decision;
+        }
+        if is_latest {
+            return Decision { swap: self.order_after_lost(view, group, next), ..decision };
         }
         if next.leader != self.identity.name || next.epoch == group.epoch {
             return Decision { swap: None, ..decision };
@@ -330,6 +335,29 @@ impl Decider {
         let names: BTreeSet<&String> = group.voters.keys().chain(group.stores.keys()).collect();
         let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
         wait(report, format!("most of the nodes {} must confirm etcd's state", names.join(", ")))
+    }
+
+    /// Returns the state that can follow `group` now in place of `next`. It outranks all that etcd
+    /// may have lost by the time that a member is no longer waited for.
+    fn order_after_lost(&self, view: &View, group: &Group, next: &Group) -> Option<Group> {
+        let mut next = next.clone();
+        let safe_epoch = group.safe_epoch.max(self.doubt.safe_epoch());
+        if next.epoch == group.epoch {
+            let is_kept = |(name, member): (&String, &u64)| next.has(name, *member);
+            if safe_epoch <= group.epoch || group.in_sync.iter().all(is_kept) {
+                return Some(next);
+            }
+            next = self.succeed_itself(view, group)?;
+            next.follow_on(group);
+        }
+        is_epoch_remembered(view, group).then_some(Group { safe_epoch, ..next })
+    }
+
+    /// Returns the next epoch of a `group` that this node leads, once it is registered.
+    fn succeed_itself(&self, view: &View, group: &Group) -> Option<Group> {
+        let name = &self.identity.name;
+        let is_registered = group.in_sync.get(name).is_some_and(|&member| view.has(name, member));
+        is_registered.then(|| succeed(view, group, name))
     }
 
     fn select_role(&mut self, facts: Facts<'_>, is_latest: bool) -> Decision {
@@ -353,10 +381,14 @@ impl Decider {
         if let Some(next) = joined.and_then(|group| self.revoke_stop(facts, group)) {
             return Decision { swap: Some(next), ..Decision::default() };
         }
-        if let Some(group) = led {
+        if let Some(group) = led.filter(|group| group.safe_epoch <= group.epoch) {
             return self.lead(facts, group);
         }
         self.leadership = None;
+        if let Some(group) = led {
+            let swap = self.succeed_itself(view, group);
+            return Decision { swap, ..wait(report, "the group is skipping an epoch") };
+        }
         let is_registered = view.has(&self.identity.name, report.incarnation);
         let may_lead = report.can_lead && self.stage == Stage::Running && is_registered;
         if view.group.as_ref().is_some_and(|group| !is_mine(group)) {
@@ -425,6 +457,7 @@ impl Decider {
             epoch,
             version: view.nodes_of(group_id).map(|(_, node)| node.version).max().unwrap_or(0),
             forced_epoch: if report.promotion == Promotion::Forced { epoch } else { 0 },
+            safe_epoch: 0,
             leader: self.identity.name.clone(),
             client_address: self.identity.client_address.clone(),
             in_sync: BTreeMap::from([(self.identity.name.clone(), report.incarnation)]),

@@ -9,6 +9,10 @@
 //!
 //! A node asks them whenever it has connected to etcd. A backup also has the keys of nodes, so it
 //! begins a new *round*, and only keys that repeat its number are answers.
+//!
+//! Those who do not answer may have states that never took effect, and that must not outrank later
+//! ones. No epoch begins before half of the voters remember the previous one, so such a state is at
+//! most one epoch ahead. The group skips that epoch before it continues without any member.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +30,8 @@ pub struct Doubt {
     round: u64,
     /// The round whose answers this node awaits.
     question: Option<u64>,
+    /// The last such round if only most voters have answered it, and the epoch that they confirmed.
+    unanswered: Option<(u64, u64)>,
 }
 
 impl Doubt {
@@ -44,8 +50,16 @@ impl Doubt {
 
     /// Returns true if `group` is the latest state. That remains so for later ones.
     pub fn is_resolved(&mut self, view: &View, group: &Group) -> bool {
-        self.question.take_if(|&mut round| is_confirmed(view, group, round));
+        if let Some(round) = self.question.take_if(|&mut round| is_confirmed(view, group, round)) {
+            self.unanswered = Some((round, group.epoch));
+        }
+        self.unanswered.take_if(|&mut (round, _)| have_all_answered(view, group, round));
         !self.is_open()
+    }
+
+    /// Returns an epoch from which on no state can have been lost with etcd.
+    pub fn safe_epoch(&self) -> u64 {
+        self.unanswered.map_or(0, |(_, epoch)| epoch.saturating_add(2))
     }
 
     /// Returns true while this node awaits answers.
@@ -84,13 +98,31 @@ pub fn can_be_remembered(view: &View, group: &Group) -> bool {
     has_enough_voters(view, group, |node| [0, group.group_id].contains(&node.group_id))
 }
 
+/// Returns true if so many voters remember the epoch of `group` that the next one may begin.
+pub fn is_epoch_remembered(view: &View, group: &Group) -> bool {
+    has_enough_voters(view, group, |node| {
+        [0, group.group_id].contains(&node.group_id) && node.epoch >= group.epoch
+    })
+}
+
 /// Returns true if no earlier state can be confirmed anymore. Requires: the caller leads `group`.
 pub fn is_remembered(view: &View, group: &Group) -> bool {
-    let remembers = |node: &Node| node.group_id == group.group_id && node.version == group.version;
+    let remembers = |node: &Node| {
+        node.group_id == group.group_id
+            && (node.epoch, node.version) == (group.epoch, group.version)
+    };
     let followers = view.nodes.iter().filter(|(name, node)| {
         **name != group.leader && group.has(name, node.incarnation) && remembers(node)
     });
     group.is_quorum(followers.count() + 1) && has_enough_voters(view, group, remembers)
+}
+
+fn have_all_answered(view: &View, group: &Group, round: u64) -> bool {
+    let have_answered = |stores: &BTreeMap<String, u64>| {
+        let nodes = view.identify(group, stores);
+        stores.keys().all(|name| nodes.get(name).is_some_and(|node| node.round >= round))
+    };
+    have_answered(&group.voters) && have_answered(&group.stores) && !is_outdated(view, group)
 }
 
 fn is_confirmed(view: &View, group: &Group, round: u64) -> bool {

@@ -1,10 +1,6 @@
 //! Simulates groups that lose machines, names or etcd's data (decision 136).
 
 use super::*;
-use known_faults::known_fault;
-
-#[path = "../../../tests/src/known_faults.rs"]
-mod known_faults;
 
 #[test]
 fn any_machine_may_be_replaced_after_an_orderly_shutdown() {
@@ -172,7 +168,8 @@ fn an_abandoned_state_does_not_replace_a_later_one() {
     assert!(world.acknowledges_within(2 * LEASE_MS));
     world.start(lone);
     world.run(2 * LEASE_MS);
-    known_fault("abandoned-state-outranks-a-later-one", !world.has_lost);
+    assert!(world.acknowledges_within(LEASE_MS) && !world.has_lost);
+    assert_eq!(world.group().in_sync.len(), 3);
 }
 
 /// Lets three of five nodes hang, one after the other, and resumes only those.

@@ -53,6 +53,9 @@ pub struct Group {
     /// The last epoch that began by force, or 0. Earlier logs may have records that the group
     /// lacks.
     pub forced_epoch: u64,
+    /// No node leads an earlier epoch, whose number a state that etcd has lost may have too.
+    #[serde(default)]
+    pub safe_epoch: u64,
     pub leader: String,
     /// The address at which the leader serves clients.
     pub client_address: Option<String>,
@@ -88,6 +91,7 @@ pub struct Node {
     pub site: String,
     pub client_address: Option<String>,
     pub group_id: u64,
+    /// The epoch of its store, or that of the state which it remembers if that is later.
     pub epoch: u64,
     /// The version of the group's state that it remembers.
     #[serde(default)]

@@ -89,8 +89,6 @@ struct World {
     /// All records that any leader has acknowledged.
     acknowledged: Vec<Record>,
     has_lost: bool,
-    /// True once a node has replaced a state with one from before the last working leader.
-    has_regressed: bool,
     /// Makes watches and swaps slow.
     is_hostile: bool,
     /// The time that every swap takes.
@@ -303,8 +301,6 @@ impl World {
 
     fn swap(&mut self, revision: i64, group: Group) {
         if revision == self.etcd.revision {
-            let floor = self.etcd.group.as_ref().map(|old| old.floor.log_epoch);
-            self.has_regressed |= Some(group.floor.log_epoch) < floor;
             self.etcd.revision += 1;
             self.etcd.group = Some(group);
             self.writes += 1;
@@ -529,10 +525,6 @@ fn nothing_acknowledged_is_lost_and_the_group_recovers() {
         let restores_etcd = seed as usize / SHAPES.len() % 2 == 1;
         world.etcd_backup = restores_etcd.then(|| world.etcd.clone());
         world.run_faults();
-        // That is the known fault `abandoned-state-outranks-a-later-one`.
-        if world.has_lost && world.has_regressed && restores_etcd {
-            continue;
-        }
         assert!(!world.has_lost, "seed {seed}");
         assert_eq!(world.group().in_sync.len(), nodes, "seed {seed}: {:?}", world.etcd);
         let writes = world.writes;

@@ -208,6 +208,7 @@ pub fn use_older_copy(world: &mut World) -> Checked {
 fn use_older_root(world: &mut World, snapshot: &Snapshot) -> Checked {
     world.note("older copy of the root");
     world.copy_back(snapshot, &world.root)?;
+    world.backup.iter_mut().for_each(|backup| backup.is_forgotten = true);
     world.model.allow_older_journal();
     Ok(())
 }

@@ -35,6 +35,8 @@ pub struct Backup {
     is_complete: bool,
     /// True if an update may have left out records that the source could not read.
     has_failed: bool,
+    /// True if the root of the source has returned to a state from before an update.
+    pub is_forgotten: bool,
 }
 
 pub fn change_directories(world: &mut World) -> Checked {
@@ -199,7 +201,7 @@ fn check_answers_without_owner(world: &World) -> Checked {
 impl Backup {
     fn new(world: &World) -> Self {
         let disk = Arc::new(MemDisk::with_limits(world.mem.limits()));
-        Self { disk, next: Vec::new(), is_complete: false, has_failed: false }
+        Self { disk, next: Vec::new(), is_complete: false, has_failed: false, is_forgotten: false }
     }
 
     fn open(&self, world: &World, read_only: bool) -> Result<Store, Error> {
@@ -299,6 +301,11 @@ fn has_unreadable_floors(world: &World) -> Checked<bool> {
     Ok(is_bad && !has_copy && world.may_be_full())
 }
 
+fn read_start(world: &World) -> Checked<Position> {
+    let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true))?;
+    Ok(reader.watermarks()?.start)
+}
+
 /// Copies the store in a process that reads it. `other` runs in between. Now and then, the power of
 /// the backup fails during a first attempt.
 fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
@@ -331,6 +338,16 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
         world.backup = is_trimmed.then_some(backup);
         return update_backup(world, None);
     }
+    // Without a common record, such a source looks like a snapshot that has continued differently.
+    if let Ok(Err(error)) = &copied
+        && error.kind() == ErrorKind::Invalid
+        && backup.is_forgotten
+        && target.watermarks()?.appended <= read_start(world)?
+    {
+        target.close()?;
+        return update_backup(world, None);
+    }
+    backup.is_forgotten &= !matches!(copied, Ok(Ok(()))) || world.may_fail() || world.may_be_full();
     Guarantee::Backup.require("close the backup", target.close())?;
     let disk = Arc::clone(&world.backup.insert(backup).disk);
     copied??;

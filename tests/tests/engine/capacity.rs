@@ -242,7 +242,8 @@ fn changes_of_the_capacity_and_power_failures_lose_no_job() {
             }
             let cursor = store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
             let bounds = store.bounds("jobs", 0).unwrap().unwrap();
-            assert!(bounds.min.get() <= acknowledged, "seed {seed}");
+            // Cleaning may have moved them, so the queue does not show that.
+            assert_eq!(cursor.lag().unwrap().messages, appended - acknowledged, "seed {seed}");
             assert_eq!(bounds.max.get(), appended, "seed {seed}");
             if rng.bool() {
                 let all = ReadLimits::new().max_messages(1000).max_bytes(1 << 30);

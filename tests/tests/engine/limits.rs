@@ -6,12 +6,14 @@ use std::sync::Arc;
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::MemDisk;
+use spanlog::report::Usage;
 use spanlog::{ErrorKind, Message, Options, Store};
 use spanlog_tests::fault_disk::Conditions;
 use spanlog_tests::known_faults::known_limit;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open, options, try_append};
+use spanlog_tests::warnings::with_warnings;
 
 use crate::active_disk::active_directory;
 use crate::journal_damage::{JOURNAL, KEYS, Log, killed, offset_of};
@@ -83,6 +85,24 @@ fn calls_that_change_a_frozen_root_fail_instead_of_waiting() {
 }
 
 #[test]
+fn an_append_that_needs_cleaning_does_not_wait_for_a_frozen_root() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(options());
+    append(&store, 0..60);
+    for directory in store.disks().unwrap() {
+        store.set_usage(&directory.path, Usage::new(99 << 30, 1 << 30)).unwrap();
+    }
+    scheduler.set_delay(Some(Delay::Frozen(ROOT.into())));
+    scheduler.begin_step();
+    let outcome = try_append(&store, 60);
+    let waited_ms = scheduler.waited_ms();
+    scheduler.set_delay(None);
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Full);
+    assert!(waited_ms <= PATIENCE_MS, "{waited_ms}");
+}
+
+#[test]
 fn an_append_that_leaves_its_disk_waits_for_a_frozen_root() {
     let machine = Machine::default();
     let scheduler = machine.schedule();
@@ -110,6 +130,24 @@ fn state_that_was_set_without_a_writable_directory_is_only_in_the_root() {
     disk.lose(&Path::new(ROOT).join(".spanlog/journal"));
     let value = open(&disk, bare_options()).unwrap().state("vote").unwrap();
     known_limit("lost-root-forgets-state", value.is_some());
+}
+
+#[test]
+fn a_warning_says_that_retention_has_deleted_the_only_other_copy_of_the_state() {
+    for has_broker in [false, true] {
+        let disk = Arc::new(MemDisk::new());
+        let store = open(&disk, options()).unwrap();
+        store.set_state("vote", Some(b"1")).unwrap();
+        append(&store, 0..60);
+        if has_broker {
+            store.hand_over().unwrap();
+        }
+        store.close().unwrap();
+        let store = open(&disk, options().deliver(false)).unwrap();
+        let ((), warnings) = with_warnings(|| trim_all(&store));
+        let found = warnings.iter().filter(|text| text.contains("only the root has"));
+        assert_eq!(found.count(), usize::from(has_broker), "{warnings:?}");
+    }
 }
 
 /// Has a command trim a store with many queues, whose root is then lost.

@@ -61,6 +61,8 @@ impl History {
         let key = self.rng.u8(..3).to_string();
         let end = store.bounds(TOPIC, 0).unwrap().unwrap().max;
         let choice = self.rng.u8(..40);
+        // A deletion that changes nothing has nothing to flush.
+        let has_drafts = store.bounds("drafts", 0).unwrap().is_some_and(|all| all.min < all.max);
         match choice {
             0 => store.flush().unwrap(),
             1 => drop(store.append_durable(&Message::new(TOPIC, 0, b"durable")).unwrap()),
@@ -71,7 +73,7 @@ impl History {
             20..24 => drop(store.append(&Message::new("drafts", 0, b"draft")).unwrap()),
             _ => drop(store.append(&Message::new(TOPIC, 0, &end.get().to_be_bytes())).unwrap()),
         }
-        if choice <= 3 {
+        if choice <= 3 && (choice != 2 || has_drafts) {
             self.moments.clear();
         }
         self.moments.push(Moment::of(store));

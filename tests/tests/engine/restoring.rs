@@ -525,6 +525,26 @@ fn a_snapshot_of_the_source_does_not_continue_a_later_backup() {
 }
 
 #[test]
+fn a_source_continues_its_backups_after_their_list_was_corrupt() {
+    for is_repaired in [false, true] {
+        let (disk, store, _) = backed_up();
+        append(&store, TOPIC, COUNT);
+        trim_all(&store);
+        store.close().unwrap();
+        disk.flip(&Path::new(ROOT).join(".spanlog/backed-up"), 20, 1).unwrap();
+        if is_repaired {
+            let mut check =
+                Verification::on(disk.clone(), fixed_clock(), ROOT, &options()).unwrap();
+            check.run().unwrap();
+            RepairPlan::of(&check).unwrap().apply().unwrap();
+        }
+        let store = open(&disk, options()).unwrap();
+        store.backup("/other").unwrap();
+        store.backup(BACKUP).unwrap();
+    }
+}
+
+#[test]
 fn a_snapshot_passes_for_a_source_that_could_not_remember_its_backup() {
     let mem = Arc::new(MemDisk::new());
     let disk = Arc::new(FaultDisk::new(mem.clone()));

@@ -268,7 +268,7 @@ fn a_killed_store_is_valid_and_its_torn_tail_is_reported() {
     let [finding] = verification.findings() else { panic!("{:?}", descriptions(&verification)) };
     assert_eq!((finding.kind, finding.is_damage), (FindingKind::TornTail, false));
     assert_eq!(finding.path, path);
-    assert_eq!(finding.offset + finding.len_bytes, end - base);
+    assert_eq!(finding.offset + finding.len_bytes, end - base - 5);
     assert!(verification.is_sound() && !verification.report().was_closed);
 }
 

@@ -7,7 +7,7 @@ use crate::source::texts;
 /// Returns those of `names` that no test mentions. The simulation does not count: no fixed seed
 /// is certain to reach a fault.
 fn without_test<'a>(names: &[&'a str]) -> Vec<&'a str> {
-    let files = texts(&["tests/tests/engine", "tests/tests/process", "integrations/etcd/src"]);
+    let files = texts(&["tests/tests/engine", "tests/tests/process"]);
     let is_used = |name: &str| files.iter().any(|(_, text)| text.contains(&format!("\"{name}\"")));
     names.iter().copied().filter(|name| !is_used(name)).collect()
 }

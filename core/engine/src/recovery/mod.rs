@@ -28,5 +28,5 @@ mod unwritten;
 pub use open::{Opened, open, open_with_gaps, unique_ids};
 pub use renewal::{can_finish_move, can_renew, finish_move, renew};
 pub use rewind::Rewind;
-pub use scan::{Recovery, pass_bad_sector};
+pub use scan::{Recovery, end_of_last_record, pass_bad_sector};
 pub use survey::{Gaps, Refetch, Survey, condemn_log, find_root, scan_from};

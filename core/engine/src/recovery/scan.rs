@@ -244,7 +244,7 @@ impl Survey {
             let Some(next) = next else {
                 // Do not reuse flushed positions, even if none of their records is left.
                 scan.advance_to(self.flushed());
-                if let Some(end) = self.end_of_last_record(at)? {
+                if let Some(end) = end_of_last_record(self, at)? {
                     // A restore can heal it.
                     scan.advance_to(end);
                 }
@@ -260,20 +260,6 @@ impl Survey {
         report.end = scan.position();
         // Also recreate an empty preallocated segment after the end, as RocketMQ leaves it.
         Ok(truncate || self.snapshot.last().is_some_and(|last| report.end < last.base()))
-    }
-
-    /// Returns the end of the invalid record at `at`, if spanlog has written all of it and no clean
-    /// close shows where the log ends.
-    pub fn end_of_last_record(&self, at: Position) -> Result<Option<Position>> {
-        // RocketMQ writes the head of a record first, and does not zero what it truncates.
-        let is_own = match &self.watermarks {
-            Some(saved) => !saved.clean,
-            None if is_new_root(self) => {
-                with_logged(&self.directories, |logged| logged.has_own_records)?
-            }
-            None => false,
-        };
-        if is_own { end_of_written(&self.snapshot, at) } else { Ok(None) }
     }
 
     /// Returns true if the log ends at `at`, where a scan stopped, and the bytes there are the
@@ -296,7 +282,7 @@ impl Survey {
         {
             return Ok(true);
         }
-        if next.is_none() && self.end_of_last_record(at)?.is_some() {
+        if next.is_none() && end_of_last_record(self, at)?.is_some() {
             return Ok(false);
         }
         if self.clean {
@@ -325,6 +311,20 @@ impl Survey {
         })?;
         Ok(oldest.is_none_or(|time| time >= self.rocketmq.log_time_ms))
     }
+}
+
+/// Returns the end of the invalid record at `at`, if spanlog has written all of it and no clean
+/// close shows where the log ends.
+pub fn end_of_last_record(survey: &Survey, at: Position) -> Result<Option<Position>> {
+    // RocketMQ writes the head of a record first, and does not zero what it truncates.
+    let is_own = match &survey.watermarks {
+        Some(saved) => !saved.clean,
+        None if is_new_root(survey) => {
+            with_logged(&survey.directories, |logged| logged.has_own_records)?
+        }
+        None => false,
+    };
+    if is_own { end_of_written(&survey.snapshot, at) } else { Ok(None) }
 }
 
 /// Restores the queues in the offset table. Returns false if that does not match the files.

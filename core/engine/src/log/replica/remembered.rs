@@ -24,6 +24,12 @@ pub struct Remembered {
 }
 
 impl Remembered {
+    /// Returns what takes the place of a file that is corrupt.
+    #[must_use]
+    pub fn partial() -> Self {
+        Self { is_partial: true, ..Self::default() }
+    }
+
     /// Decodes the file.
     ///
     /// # Errors

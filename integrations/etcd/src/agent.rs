@@ -175,7 +175,7 @@ impl Worker {
         let report = join(&self.store, &self.options)?;
         let lease = self.session.keep_lease();
         let now_ms = self.start.elapsed().as_millis() as u64;
-        let Decision { assignment, swap, node, round } =
+        let Decision { assignment, swap, node, round, is_pending } =
             self.decider.decide(view.as_ref(), &report, now_ms);
         let role = assignment.as_ref().map(|assignment| &assignment.role);
         let ends_role = matches!(role, Some(NodeRole::Waiting { .. })) && !is_idle(&report);
@@ -189,6 +189,7 @@ impl Worker {
             let saved = self.save_memory();
             (saved, self.assign(assignment))
         };
+        let is_described = self.decider.note_saved(self.saved.as_ref());
         let Some(view) = view else { return assigned.and(saved).map(|()| ends_role) };
         if let Some(round) = round {
             self.session.put(ROUND, &round, 0);
@@ -199,10 +200,10 @@ impl Worker {
             let members: Vec<&String> = group.in_sync.keys().collect();
             log::info!("epoch {}: {} leads, in sync are {members:?}", group.epoch, group.leader);
         }
-        if let Some(node) = node.filter(|_| lease != 0) {
+        if let Some(node) = node.filter(|_| lease != 0 && is_described) {
             self.publish(&view, &Node { lease, ..node });
         }
-        assigned.and(saved).map(|()| swap.is_some() || ends_role)
+        assigned.and(saved).map(|()| swap.is_some() || is_pending || ends_role)
     }
 
     fn assign(&self, assignment: Option<Assignment>) -> Result<()> {

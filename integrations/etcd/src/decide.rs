@@ -45,6 +45,8 @@ pub struct Decision {
     pub node: Option<Node>,
     /// The value of the key [`ROUND`](crate::keys::ROUND), if the node can have no key.
     pub round: Option<u64>,
+    /// A swap waits for the other nodes to save the present state.
+    pub is_pending: bool,
 }
 
 /// Decides for one node.
@@ -53,6 +55,8 @@ pub struct Decider {
     identity: Identity,
     /// The agent saves this before it applies a decision, unless that deposes the node.
     memory: Memory,
+    /// The epoch and the version in the agent's file, while it cannot save later ones.
+    last_saved: Option<(u64, u64)>,
     doubt: Doubt,
     /// The lag from which a follower has failed. The rest of the lease is for replacing it.
     patience_ms: u64,
@@ -115,6 +119,7 @@ impl Decider {
         Self {
             identity,
             memory,
+            last_saved: None,
             doubt: Doubt::default(),
             patience_ms: lease_ms * 2 / 3,
             leadership: None,
@@ -127,6 +132,15 @@ impl Decider {
 
     pub fn memory(&self) -> &Memory {
         &self.memory
+    }
+
+    /// Tells the decider what the file has after the last decision. Returns false if that has
+    /// described the node with a state that a restart would forget.
+    pub fn note_saved(&mut self, saved: Option<&Memory>) -> bool {
+        let had_failed = self.last_saved.is_some();
+        let saved = saved.and_then(|memory| memory.group.as_ref());
+        self.last_saved = (saved != self.memory.group.as_ref()).then(|| number_of(saved));
+        had_failed || self.last_saved.is_none()
     }
 
     /// Continues with a later `stage`.
@@ -291,15 +305,17 @@ impl Decider {
             group.leader == self.identity.name && group.has(&group.leader, report.incarnation)
         });
         let has_history = leads || Some(report.start) <= report.leader_start;
-        let known = self.memory.group.as_ref();
+        let (epoch, version) = self.last_saved.unwrap_or(number_of(self.memory.group.as_ref()));
+        // The store saves an epoch only when it writes a record in it.
+        let store_epoch = if self.last_saved.is_some() { report.log_epoch } else { report.epoch };
         Node {
             incarnation: report.incarnation,
             store: self.memory.store,
             site: self.identity.site.clone(),
             client_address: self.identity.client_address.clone().filter(|_| is_staying),
             group_id: report.group_id,
-            epoch: report.epoch.max(known.map_or(0, |group| group.epoch)),
-            version: known.map_or(0, |group| group.version),
+            epoch: epoch.max(store_epoch),
+            version,
             round,
             is_in_doubt: self.doubt.is_open(),
             can_lead: report.can_lead && is_staying && !self.memory.is_clone,
@@ -327,7 +343,13 @@ impl Decider {
             return decision;
         }
         if is_latest {
-            return Decision { swap: self.order_after_lost(view, group, next), ..decision };
+            decision.swap = self.order_after_lost(view, group, next);
+            decision.is_pending = decision.swap.is_none();
+            if let Some(leadership) = self.leadership.as_ref().filter(|_| decision.is_pending) {
+                // It does not begin a hand-over that may never be completed.
+                decision.assignment = Some(leadership.assign());
+            }
+            return decision;
         }
         if next.leader != self.identity.name || next.epoch == group.epoch {
             return Decision { swap: None, ..decision };
@@ -597,7 +619,11 @@ impl Decider {
             Some(follower) => follower.lag_ms <= self.patience_ms,
             None => leadership.absence_ms(incarnation, now_ms) <= PROMPT_MS,
         };
-        let is_registered = |name: &str, incarnation| view.has(name, incarnation);
+        // After etcd has lost their keys, the nodes register at different times.
+        let may_register = self.doubt.safe_epoch() > group.epoch;
+        let is_registered = |name: &str, incarnation| {
+            view.has(name, incarnation) || may_register && is_prompt(report, incarnation)
+        };
         let keeps_pace = |_: &str, incarnation| !too_slow.contains(&incarnation);
         let has_voters = can_be_remembered(view, group);
         for is_kept in [&is_alive as &dyn Fn(&str, u64) -> bool, &is_registered, &keeps_pace] {
@@ -801,6 +827,11 @@ fn followers(group: &Group) -> BTreeSet<u64> {
     let members = group.in_sync.iter().filter(|(name, _)| **name != group.leader);
     let nobody = (!group.is_quorum(group.in_sync.len())).then_some(NOBODY);
     members.map(|(_, &incarnation)| incarnation).chain(nobody).collect()
+}
+
+/// Returns the epoch and the version of a state.
+fn number_of(group: Option<&Group>) -> (u64, u64) {
+    group.map_or((0, 0), |group| (group.epoch, group.version))
 }
 
 fn is_prompt(report: &Replication, incarnation: u64) -> bool {

@@ -374,3 +374,32 @@ fn removed_nodes_are_not_needed_after_etcd_has_lost_its_data() {
     world.kill(world.leader());
     assert!(world.acknowledges_within(LEASE_MS + 1000));
 }
+
+#[test]
+fn a_node_that_cannot_save_a_state_does_not_count_as_remembering_it() {
+    let mut world = World::new(0, 5, 1);
+    let backup = world.etcd.clone();
+    let stale = world.followers()[1..].to_vec();
+    let others = [world.leader(), world.followers()[0]];
+    world.machines[stale[0]].read_only_ms = u64::MAX;
+    world.machines[stale[0]].isolated_ms = u64::MAX;
+    stale[1..].iter().for_each(|&at| world.kill(at));
+    world.run(3 * LEASE_MS);
+    (0..5).for_each(|at| world.kill(at));
+    world.restore_etcd(backup);
+    stale.iter().for_each(|&at| world.start(at));
+    assert!(world.acknowledges_within(3 * LEASE_MS) && !world.has_lost);
+    others.iter().for_each(|&at| world.start(at));
+    assert!(world.acknowledges_within(3 * LEASE_MS) && !world.has_lost);
+}
+
+#[test]
+fn a_node_that_registers_late_in_an_empty_etcd_costs_no_epoch() {
+    let mut world = World::new(0, 3, 1);
+    let epoch = world.group().epoch;
+    let late = world.followers()[0];
+    world.machines[late].without_etcd_ms = world.now_ms + 750;
+    world.restore_etcd(View::default());
+    world.run(LEASE_MS);
+    assert_eq!((world.group().epoch, world.group().in_sync.len()), (epoch, 3));
+}

@@ -161,7 +161,12 @@ impl View {
             self.revision = revision;
             let old = std::mem::replace(&mut self.group, serde_json::from_slice(value).ok());
             if old.as_ref().map(|old| old.epoch) != self.group.as_ref().map(|new| new.epoch) {
-                self.is_handed_over = old.is_some_and(|old| self.nodes.contains_key(&old.leader));
+                self.is_handed_over = match old {
+                    // No node has led that epoch.
+                    Some(old) if old.epoch < old.safe_epoch => self.is_handed_over,
+                    Some(old) => self.nodes.contains_key(&old.leader),
+                    None => false,
+                };
             }
         } else if key == SEGMENT_SIZE {
             self.segment_size = serde_json::from_slice(value).ok();

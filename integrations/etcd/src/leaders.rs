@@ -46,8 +46,9 @@ impl Leaders {
     #[must_use]
     pub fn get(&self) -> Vec<Leader> {
         let leaders = self.0.groups().into_iter().filter_map(|(group, view)| {
-            let Group { epoch, leader, client_address, .. } = view.group?;
-            let is_ready = view.nodes.get(&leader).is_some_and(|node| node.epoch >= epoch);
+            let Group { epoch, safe_epoch, leader, client_address, .. } = view.group?;
+            let has_begun = view.nodes.get(&leader).is_some_and(|node| node.epoch >= epoch);
+            let is_ready = has_begun && epoch >= safe_epoch;
             let nodes = view.nodes.into_values();
             Some(Leader {
                 group,

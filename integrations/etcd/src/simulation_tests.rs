@@ -65,6 +65,8 @@ struct Machine {
     full_ms: u64,
     promoted_ms: u64,
     forced_ms: u64,
+    /// Until then, its agent cannot save what it remembers.
+    read_only_ms: u64,
     connected_ms: u64,
     /// Its disk only works at multiples of this time, if that is not 0.
     stall_ms: u64,
@@ -328,7 +330,10 @@ impl World {
         let view = is_online.then_some(&machine.view);
         let decider = machine.decider.as_mut().unwrap();
         let decision = decider.decide(view, &report, now_ms + machine.skew_ms);
-        machine.disk.memory = Some(decider.memory().clone());
+        if machine.read_only_ms <= now_ms {
+            machine.disk.memory = Some(decider.memory().clone());
+        }
+        let is_described = decider.note_saved(machine.disk.memory.as_ref());
         let is_new = !machine.view.nodes.contains_key(&name);
         let revision = machine.view.revision;
         if let Some(assignment) = decision.assignment {
@@ -347,7 +352,7 @@ impl World {
             }
         }
         self.etcd.round = decision.round.unwrap_or(self.etcd.round);
-        if let Some(node) = decision.node
+        if let Some(node) = decision.node.filter(|_| is_described)
             && !(is_new && self.etcd.nodes.contains_key(&name))
         {
             self.register(name, node);

@@ -270,7 +270,8 @@ struct Plan {
     maps: Vec<(Arc<Mutex<PathBuf>>, Weak<Map>)>,
     scheduler: Option<Arc<Scheduler>>,
     below_mount_point: Option<PathBuf>,
-    replaced: BTreeMap<PathBuf, u64>,
+    /// The number of calls that have replaced or removed each file.
+    changed: BTreeMap<PathBuf, u64>,
 }
 
 impl Plan {
@@ -487,10 +488,10 @@ impl FaultDisk {
         Operation::ALL.iter().filter(|op| op.changes()).map(|op| self.count(*op)).sum()
     }
 
-    /// Returns how many of these have replaced the file at `path`.
+    /// Returns how many of these have replaced or removed the file at `path`.
     #[must_use]
-    pub fn replacements(&self, path: &Path) -> u64 {
-        self.plan().replaced.get(path).copied().unwrap_or(0)
+    pub fn changes_of(&self, path: &Path) -> u64 {
+        self.plan().changed.get(path).copied().unwrap_or(0)
     }
 
     /// Pauses the next call of `operation`: it waits at the returned two-thread barrier twice.
@@ -715,7 +716,7 @@ impl Disk for FaultDisk {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        *self.plan().replaced.entry(path.to_owned()).or_default() += 1;
+        *self.plan().changed.entry(path.to_owned()).or_default() += 1;
         self.enter_path(Operation::Replace, path)?;
         self.inner().replace(path, bytes)
     }
@@ -739,6 +740,7 @@ impl Disk for FaultDisk {
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
+        *self.plan().changed.entry(path.to_owned()).or_default() += 1;
         self.enter_path(Operation::Remove, path)?;
         self.check_owner(path)?;
         self.plan().conditions.protected.take_if(|protected| protected == path);

@@ -1,6 +1,7 @@
 //! Reads and changes what the source of a backup has [`Remembered`].
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use spanlog_engine::directory::{BoundedRoot, registry_path};
 use spanlog_engine::error::{ErrorKind, Result};
@@ -32,7 +33,12 @@ fn try_remember(source: &LocalStore, change: impl FnOnce(&mut Remembered)) -> Re
     if disk.is_read_only(root) || disk.stat(&registry_path(root))?.is_none() {
         return Ok(false);
     }
-    BoundedRoot::check(source.engine.directories())?;
+    let directories = source.engine.directories();
+    if source.options.read_only {
+        BoundedRoot::check_through(directories, Arc::clone(&source.disk))?;
+    } else {
+        BoundedRoot::check(directories)?;
+    }
     let path = path_of(source);
     let old = match read_remembered(source) {
         Err(error) if error.kind() == ErrorKind::Corrupt || is_unreadable(disk, &path) => {

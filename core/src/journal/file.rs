@@ -464,12 +464,13 @@ impl JournalFile {
     }
 
     /// Says that the first frame of a new file is durable. Its corruption would otherwise pass for
-    /// a torn write, and the twin for the current half.
+    /// a torn write, and the twin for the current half. The first seal corrects a flipped bit.
     fn confirm_image(&mut self) {
         let Some(file) = self.file.clone().filter(|_| self.end <= self.limit) else { return };
         let durable = self.end - SEAL_BYTES as u64;
-        let seal = Seal { durable, ..self.seal_at(self.limit + SEAL_BYTES as u64) };
-        if let Err(error) = self.write_seal(file.as_ref(), &seal) {
+        let last = Seal { durable, ..self.seal_at(self.limit + SEAL_BYTES as u64) };
+        let sealed = self.seal(file.as_ref());
+        if let Err(error) = sealed.and_then(|()| self.write_seal(file.as_ref(), &last)) {
             log::debug!("cannot seal the new journal: {error}");
         }
     }

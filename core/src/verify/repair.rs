@@ -14,7 +14,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::{
     check_ownership, claim_links, is_given, lock_directories, set_aside, split_lists,
 };
-use spanlog_engine::disk::{Clock, Lock};
+use spanlog_engine::disk::{Clock, EntryKind, Lock};
 use spanlog_engine::engine::losses::announce_fillers;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL, LAST_BACKUP, LOCK, REPLICATION, discard, private_dir};
@@ -434,13 +434,16 @@ impl RepairPlan {
                 *has_new_segment = true;
             }
             RepairAction::SetAside { path } => saved.push(set_aside(disk, path)?),
-            RepairAction::Discard { path } => {
-                discard(disk, path)?;
-                if *path == private_dir(&self.survey.root).join(LAST_BACKUP) {
-                    // Otherwise the store would pass for a snapshot from before its backups.
-                    disk.replace(path, &Remembered::partial().encode())?;
+            // Without this file, the store would pass for a snapshot from before its backups.
+            RepairAction::Discard { path }
+                if *path == private_dir(&self.survey.root).join(LAST_BACKUP) =>
+            {
+                if disk.stat(path)?.is_some_and(|found| found.kind == EntryKind::Directory) {
+                    discard(disk, path)?;
                 }
+                disk.replace(path, &Remembered::partial().encode())?;
             }
+            RepairAction::Discard { path } => discard(disk, path)?,
             RepairAction::TruncateTail { range, .. } => saved.push(self.save(range)?),
             RepairAction::Pad { range, .. } => {
                 saved.push(self.save(range)?);

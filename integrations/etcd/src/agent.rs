@@ -156,6 +156,8 @@ impl Worker {
             last_problem = problem;
         }
         self.reach(Stage::Stopping);
+        // The hand-over may not have happened.
+        self.reach(Stage::Stopped);
         self.session.revoke();
     }
 

@@ -407,12 +407,13 @@ impl Decider {
             return self.lead(facts, group);
         }
         self.leadership = None;
-        if let Some(group) = led {
+        let is_registered = view.has(&self.identity.name, report.incarnation);
+        let may_lead = report.can_lead && self.stage == Stage::Running && is_registered;
+        let is_forced = may_lead && report.promotion == Promotion::Forced;
+        if let Some(group) = led.filter(|_| !is_forced) {
             let swap = self.succeed_itself(view, group);
             return Decision { swap, ..wait(report, "the group is skipping an epoch") };
         }
-        let is_registered = view.has(&self.identity.name, report.incarnation);
-        let may_lead = report.can_lead && self.stage == Stage::Running && is_registered;
         if view.group.as_ref().is_some_and(|group| !is_mine(group)) {
             return wait(report, "the store belongs to another group than etcd's key state");
         }
@@ -421,9 +422,9 @@ impl Decider {
             group.is_quorum(view.heirs(group).count())
                 && !group.has(&self.identity.name, report.incarnation)
         });
-        if may_lead && report.promotion == Promotion::Forced && !is_needless {
+        if is_forced && !is_needless {
             let is_intact = |group: &&Group| {
-                is_latest && !is_outdated(view, group) && can_be_remembered(view, group)
+                is_latest && !is_outdated(view, group) && is_epoch_remembered(view, group)
             };
             let next = match joined.filter(is_intact) {
                 Some(group) => succeed(view, group, &self.identity.name),
@@ -643,6 +644,9 @@ impl Decider {
     /// Returns the member that leads next although this node could continue.
     fn planned_successor<'a>(&self, facts: Facts<'a>, group: &'a Group) -> Option<&'a String> {
         let report = facts.report;
+        if !can_be_remembered(facts.view, group) {
+            return None;
+        }
         self.best_heir(facts, group, |node| {
             let is_better = node.wants_to_lead || report.is_full && !node.is_full;
             is_better && is_prompt(report, node.incarnation) || self.stage != Stage::Running

@@ -403,3 +403,33 @@ fn a_node_that_registers_late_in_an_empty_etcd_costs_no_epoch() {
     world.run(LEASE_MS);
     assert_eq!((world.group().epoch, world.group().in_sync.len()), (epoch, 3));
 }
+
+#[test]
+fn a_leader_that_cannot_hand_over_stops_at_once() {
+    let mut world = World::new(0, 5, 1);
+    let leader = world.leader();
+    let followers = world.followers();
+    world.stop(&followers[1..]);
+    world.machines[leader].decider.as_mut().unwrap().advance(Stage::Stopping);
+    world.run(3 * TICK_MS);
+    assert_eq!(world.machines[leader].in_sync(), None);
+}
+
+#[test]
+fn force_ends_a_skipped_epoch_that_too_few_nodes_remember() {
+    let mut world = World::new(0, 3, 1);
+    let leader = world.leader();
+    let forgetful = world.followers()[0];
+    world.machines[forgetful].read_only_ms = u64::MAX;
+    world.kill(leader);
+    world.restore_etcd(world.etcd.clone());
+    world.run(2 * LEASE_MS);
+    let group = world.group();
+    assert!(group.epoch < group.safe_epoch, "{group:?}");
+    let skipping = world.find(&group.leader).unwrap();
+    world.machines[skipping].forced_ms = world.now_ms + 2 * TICK_MS;
+    world.machines[forgetful].read_only_ms = world.now_ms + LEASE_MS;
+    world.run(4 * TICK_MS);
+    assert!(world.group().safe_epoch <= world.group().epoch);
+    assert!(world.acknowledges_within(2 * LEASE_MS) && !world.has_lost);
+}

@@ -351,7 +351,10 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     Guarantee::Backup.require("close the backup", target.close())?;
     let disk = Arc::clone(&world.backup.insert(backup).disk);
     copied??;
-    let notes = source_disk.replacements(&world.root.join(".spanlog/backed-up"));
+    // The second file never exists. An attempt to remove it shows whether the disk is frozen.
+    let allowed = [".spanlog/backed-up", ".spanlog-check"];
+    let notes: u64 =
+        allowed.map(|name| source_disk.changes_of(&world.root.join(name))).iter().sum();
     ensure!(Looking, source_disk.changes() == notes, "a backup changed its source");
     for (path, bytes) in finished {
         let is_right = disk.read(&path)? == Some(bytes);

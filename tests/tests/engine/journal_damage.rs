@@ -344,3 +344,20 @@ fn a_reader_searches_the_unused_parts_of_a_long_journal_only_once() {
     // The image of each half takes 31 reads.
     assert!(reads < 2 * 31 + 24, "{reads}");
 }
+
+#[test]
+fn a_flipped_bit_in_the_first_image_of_a_new_journal_is_corrected() {
+    let disk = new_disk();
+    let store = open(&disk, bare_options()).unwrap();
+    set(&store, "first", &[7; 2000]);
+    store.flush().unwrap();
+    // This flush writes a new file, and no later change in the log can replace its frame.
+    set(&store, "second", b"1");
+    disk.remove(JOURNAL.as_ref()).unwrap();
+    store.flush().unwrap();
+    let disk = Arc::new(disk.kill());
+    disk.flip(JOURNAL.as_ref(), 512, 1).unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(store.inspect().unwrap().journal_damage, None);
+    assert_eq!(store.state("first").unwrap().unwrap(), [7; 2000]);
+}

@@ -22,6 +22,7 @@ const CHECK_SLICES: u32 = 20;
 #[derive(Clone, Debug)]
 pub struct BoundedRoot {
     directories: Arc<Directories>,
+    disk: Arc<dyn Disk>,
 }
 
 impl BoundedRoot {
@@ -29,12 +30,19 @@ impl BoundedRoot {
     #[must_use]
     pub fn of(directories: &Arc<Directories>) -> Option<Self> {
         let is_needed = directories.drives.has_separate_disk() && !directories.is_read_only;
-        is_needed.then(|| Self { directories: Arc::clone(directories) })
+        let disk = || Arc::clone(&directories.machine.disk);
+        is_needed.then(|| Self { directories: Arc::clone(directories), disk: disk() })
     }
 
     /// Fails with `Offline` if the root is frozen now. For work that cannot be given up.
     pub fn check(directories: &Arc<Directories>) -> Result<()> {
         let Some(root) = Self::of(directories) else { return Ok(()) };
+        root.call(root.freeze_check())
+    }
+
+    /// Like [`BoundedRoot::check`] for a read-only store, whose own disk refuses every change.
+    pub fn check_through(directories: &Arc<Directories>, disk: Arc<dyn Disk>) -> Result<()> {
+        let root = Self { directories: Arc::clone(directories), disk };
         root.call(root.freeze_check())
     }
 
@@ -58,13 +66,14 @@ impl BoundedRoot {
     }
 
     fn disk(&self) -> &dyn Disk {
-        self.directories.machine.disk.as_ref()
+        self.disk.as_ref()
     }
 
     fn freeze_check(&self) -> impl FnOnce() -> Result<()> + Send + use<> {
-        let machine = Arc::clone(&self.directories.machine);
+        let disk = Arc::clone(&self.disk);
+        let path = self.directories.machine.root.join(UNUSED_NAME);
         move || {
-            drop(machine.disk.remove(&machine.root.join(UNUSED_NAME)));
+            drop(disk.remove(&path));
             Ok(())
         }
     }

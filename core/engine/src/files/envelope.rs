@@ -61,7 +61,7 @@ pub enum Kind {
     Damage = 12,
     /// The store from which this one was copied.
     Ancestry = 14,
-    /// The time of the last backup.
+    /// The backups of the store, and the time of the last one.
     LastBackup = 15,
     /// The files of the key index that are in segment directories.
     MovedKeys = 16,

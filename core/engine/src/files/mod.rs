@@ -87,7 +87,7 @@ pub(crate) const BRIDGES: &str = "bridges";
 /// The store from which this one was copied, under `.spanlog/`.
 pub(crate) const SOURCE: &str = "source";
 
-/// The time of the last backup, under `.spanlog/`.
+/// The backups of the store, and the time of the last one, under `.spanlog/`.
 pub const LAST_BACKUP: &str = "backed-up";
 
 /// The catalogue of the key index, under `.spanlog/`.

@@ -59,7 +59,7 @@ pub enum FileKind {
     Expirations,
     /// The store from which this one was copied, and whether it is still a backup.
     Source,
-    /// The time of the last backup.
+    /// The backups of the store, and the time of the last one.
     LastBackup,
     /// The role of a replicated store.
     Replication,

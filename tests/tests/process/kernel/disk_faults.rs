@@ -406,6 +406,22 @@ fn check_dead_root(cell: &Cell) {
     check_names(&outcome.unwrap_err(), cell.disk.dir());
 }
 
+/// Operators freeze a file system in order to copy it.
+#[test]
+fn a_reader_backs_up_a_frozen_root() {
+    run(Kind::Ext4, Cell::new, |cell| {
+        let root = cell.disk.dir().join("root");
+        let store = Store::open(&root, bare_options()).unwrap();
+        cell.append(&store, 5);
+        store.close().unwrap();
+        let frozen = cell.disk.freeze();
+        let reader = Store::open(&root, bare_options().read_only(true)).unwrap();
+        let report = reader.backup(cell.top.path().join("backup")).unwrap();
+        drop(frozen);
+        assert_eq!(report.records, 5);
+    });
+}
+
 fn check_frozen_root(cell: &Cell) {
     let options = bare_options().durability(cell.durability).directory(cell.healthy());
     let store = Store::open(cell.disk.dir().join("root"), options).unwrap();

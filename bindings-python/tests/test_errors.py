@@ -149,6 +149,7 @@ VALID = {
     "time": 0,
     "position": 0,
     "path": "disk",
+    "backup": "backup",
     "role": "draining",
     "task": "flush",
     "name": "billing",

@@ -637,6 +637,10 @@ impl JournalFile {
         }
         if !self.is_compact && self.file.is_some() {
             self.start_half(content, flush_log)?;
+            // That was a new file, whose seal would make it look as if it were not closed.
+            if self.sealed.is_some() {
+                self.start_half(content, flush_log)?;
+            }
             self.is_compact = true;
         }
         if self.is_too_long(content) && self.replace(content, flush_log).is_ok() {

@@ -361,3 +361,17 @@ fn a_flipped_bit_in_the_first_image_of_a_new_journal_is_corrected() {
     assert_eq!(store.inspect().unwrap().journal_damage, None);
     assert_eq!(store.state("first").unwrap().unwrap(), [7; 2000]);
 }
+
+/// The image of a new file is followed by a seal, which a closed journal must not have.
+#[test]
+fn a_close_that_replaces_a_cramped_journal_leaves_no_finding() {
+    for count in 20..150 {
+        let disk = new_disk();
+        let store = open(&disk, bare_options()).unwrap();
+        for number in 0..count {
+            store.cursor(TOPIC, &format!("{number:0100}"), CursorOptions::new()).unwrap();
+        }
+        store.close().unwrap();
+        assert!(verify(&disk).findings().is_empty(), "{count}");
+    }
+}

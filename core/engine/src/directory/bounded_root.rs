@@ -102,7 +102,10 @@ impl BoundedRoot {
         }
         let health = &mut drives.state.lock().root_health;
         health.frozen_calls.push(running.clone());
-        health.hanging_calls.push(running);
+        // Closing waits for these. The check of a read-only store changes nothing.
+        if !self.directories.is_read_only {
+            health.hanging_calls.push(running);
+        }
         Err(drives.hanging_root_error())
     }
 

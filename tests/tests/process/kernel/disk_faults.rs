@@ -417,6 +417,8 @@ fn a_reader_backs_up_a_frozen_root() {
         let frozen = cell.disk.freeze();
         let reader = Store::open(&root, bare_options().read_only(true)).unwrap();
         let report = reader.backup(cell.top.path().join("backup")).unwrap();
+        reader.close().unwrap();
+        drop(reader);
         drop(frozen);
         assert_eq!(report.records, 5);
     });

@@ -740,8 +740,10 @@ impl Disk for FaultDisk {
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
+        // A call that hangs is not counted until it continues.
+        let entered = self.enter_path(Operation::Remove, path);
         *self.plan().changed.entry(path.to_owned()).or_default() += 1;
-        self.enter_path(Operation::Remove, path)?;
+        entered?;
         self.check_owner(path)?;
         self.plan().conditions.protected.take_if(|protected| protected == path);
         self.inner().remove(path)?;

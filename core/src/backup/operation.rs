@@ -71,7 +71,7 @@ impl StoreCopy<'_> {
     pub fn note_damage(&self) {
         let LocalStore { disk, engine, options, .. } = self.source;
         if options.read_only {
-            note_damage(disk.as_ref(), engine.root(), &self.damaged, options.segment_size);
+            note_damage(disk, engine.directories(), &self.damaged);
         }
     }
 

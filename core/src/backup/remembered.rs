@@ -1,14 +1,21 @@
 //! Reads and changes what the source of a backup has [`Remembered`].
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog_engine::directory::{BoundedRoot, registry_path};
+use spanlog_engine::disk::{Deadline, Disk, Lock};
+use spanlog_engine::engine::background::sleep;
 use spanlog_engine::error::{ErrorKind, Result};
-use spanlog_engine::files::{LAST_BACKUP, is_unreadable, private_dir};
+use spanlog_engine::files::{BACKUP_LOCK, LAST_BACKUP, is_unreadable, private_dir};
 use spanlog_engine::log::Remembered;
 
 use crate::store::LocalStore;
+
+/// How long a backup waits for another one, which only has to replace a small file.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub fn read_remembered(source: &LocalStore) -> Result<Remembered> {
     match source.disk.read(&path_of(source))? {
@@ -39,6 +46,7 @@ fn try_remember(source: &LocalStore, change: impl FnOnce(&mut Remembered)) -> Re
     } else {
         BoundedRoot::check(directories)?;
     }
+    let _lock = lock(disk, root)?;
     let path = path_of(source);
     let old = match read_remembered(source) {
         Err(error) if error.kind() == ErrorKind::Corrupt || is_unreadable(disk, &path) => {
@@ -52,6 +60,19 @@ fn try_remember(source: &LocalStore, change: impl FnOnce(&mut Remembered)) -> Re
         disk.replace(&path, &new.encode())?;
     }
     Ok(true)
+}
+
+/// Excludes other backups, which may run in other processes.
+fn lock(disk: &dyn Disk, root: &Path) -> Result<Lock> {
+    let deadline = Deadline::after(LOCK_TIMEOUT);
+    loop {
+        match disk.lock(&private_dir(root).join(BACKUP_LOCK)) {
+            Err(error) if error.kind() == ErrorKind::Locked && !deadline.remaining().is_zero() => {
+                sleep(POLL_INTERVAL);
+            }
+            outcome => return outcome,
+        }
+    }
 }
 
 fn path_of(source: &LocalStore) -> PathBuf {

@@ -546,7 +546,7 @@ impl Cursors {
                 // If the progress cannot be saved, all messages are kept.
                 _ => Needs::all(entry),
             };
-            holders.extend(needs.holders(engine, entry, stuck_at));
+            holders.extend(needs.holders(engine, entry, stuck_at, &|| self.awaits_restore()));
         }
         holders
     }

@@ -630,6 +630,22 @@ impl JournalFile {
         Ok(())
     }
 
+    /// Compacts the file, and makes it durable even if that fails.
+    pub fn close(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
+        let mut compacted = self.compact(content, flush_log);
+        let mut unflushed = self.begin_flush(content, flush_log)?;
+        // That has created a file, whose seal would make it look as if it were not closed.
+        if compacted.is_ok() && !self.is_compact {
+            compacted = self.compact(content, flush_log);
+            unflushed = self.begin_flush(content, flush_log)?.or(unflushed);
+        }
+        let synced = match unflushed {
+            Some((unflushed, _)) => unflushed.sync(),
+            None => Ok(()),
+        };
+        compacted.and(synced)
+    }
+
     /// Writes the whole map into the other half, so that a corrupt sector loses nothing.
     pub fn compact(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
         if self.is_stale {

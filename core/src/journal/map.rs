@@ -885,12 +885,7 @@ impl Journal {
         let Ok(mut state) = state else { return Ok(()) };
         let Some((file, content)) = state.file_and_map() else { return Ok(()) };
         let flush_log = |position| try_flush_log(&self.engine, position);
-        let compacted = file.compact(content, &flush_log);
-        let synced = match file.begin_flush(content, &flush_log)? {
-            Some((unflushed, _)) => unflushed.sync(),
-            None => Ok(()),
-        };
-        compacted.and(synced)
+        file.close(content, &flush_log)
     }
 }
 

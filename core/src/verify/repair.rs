@@ -438,8 +438,8 @@ impl RepairPlan {
             RepairAction::Discard { path }
                 if *path == private_dir(&self.survey.root).join(LAST_BACKUP) =>
             {
-                let found = disk.stat(path).ok().flatten();
-                if found.is_none_or(|found| found.kind == EntryKind::Directory) {
+                if matches!(disk.stat(path), Ok(Some(found)) if found.kind == EntryKind::Directory)
+                {
                     discard(disk, path)?;
                 }
                 disk.replace(path, &Remembered::partial().encode())?;

@@ -276,8 +276,7 @@ impl Verification {
     /// Adds the damaged records to the store's list, so that reports and restores know them.
     #[doc(hidden)]
     pub fn note_damage(&self) {
-        let Survey { disk, root, directories, .. } = &*self.survey;
-        note_damage(disk.as_ref(), root, &self.suspects, directories.segment_len());
+        note_damage(&self.survey.disk, &self.survey.directories, &self.suspects);
     }
 
     /// Returns the store on which a repair is based, and the store time of its last record in

@@ -18,7 +18,7 @@ use super::policy::giving;
 use super::view::View;
 use super::world::{MAX_DIRS, World, describe, dir_path};
 use super::{Fault, overlap};
-use crate::fault_disk::{Conditions, FaultDisk};
+use crate::fault_disk::{Conditions, FaultDisk, Operation};
 
 pub const BACKUP_ROOT: &str = "/backup";
 
@@ -355,7 +355,8 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let allowed = [".spanlog/backed-up", ".spanlog-check"];
     let notes: u64 =
         allowed.map(|name| source_disk.changes_of(&world.root.join(name))).iter().sum();
-    ensure!(Looking, source_disk.changes() == notes, "a backup changed its source");
+    let locks = source_disk.count(Operation::Lock);
+    ensure!(Looking, source_disk.changes() == notes + locks, "a backup changed its source");
     for (path, bytes) in finished {
         let is_right = disk.read(&path)? == Some(bytes);
         ensure!(Guarantee::Backup, is_right, "an update has changed {path:?}");

@@ -230,6 +230,27 @@ fn an_ordered_cursor_waits_for_the_part_of_a_removed_segment_that_a_backup_has()
 }
 
 #[test]
+fn retention_keeps_the_place_of_jobs_that_a_running_restore_brings_back() {
+    let subject = Subject::with(&small_store::cleaning_all_day(options()));
+    let cursor = subject.store.cursor(TOPIC, "billing", CursorOptions::new()).unwrap();
+    subject.machine.mem.lose(Path::new("/d1"));
+    subject.store.restore("/old").unwrap();
+    let (finished, _) = finish_jobs(&cursor);
+    assert!(u64::from(finished) <= COUNT - 13);
+    subject.machine.clock.advance(100 * 3_600_000);
+    let barrier = subject.machine.disk.pause(Operation::Link);
+    let (restored, plan) = std::thread::scope(|scope| {
+        let restore = scope.spawn(|| subject.store.remove_and_restore("/d1", "/old"));
+        barrier.wait();
+        let plan = subject.store.plan_clean(false);
+        barrier.wait();
+        (restore.join().unwrap().unwrap(), plan.unwrap())
+    });
+    assert_eq!(restored.messages, 7);
+    assert!(plan.start <= Some(Position::new(SEGMENT_BYTES)), "{plan:?}");
+}
+
+#[test]
 fn a_directory_is_not_removed_for_a_backup_that_does_not_exist() {
     let subject = Subject::with(&options());
     subject.machine.mem.lose(Path::new("/d1"));

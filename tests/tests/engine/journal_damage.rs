@@ -375,3 +375,13 @@ fn a_close_that_replaces_a_cramped_journal_leaves_no_finding() {
         assert!(verify(&disk).findings().is_empty(), "{count}");
     }
 }
+
+#[test]
+fn a_close_that_replaces_a_vanished_journal_leaves_no_finding() {
+    let disk = new_disk();
+    let store = open(&disk, bare_options()).unwrap();
+    set(&store, "key", b"value");
+    disk.lose(std::path::Path::new(JOURNAL));
+    store.close().unwrap();
+    assert_eq!(verify(&disk).findings(), []);
+}

@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use spanlog::repair::Verification;
+use spanlog::repair::{RepairPlan, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, Store};
 
 const SECRET: &[u8] = b"my only copy";
@@ -234,4 +234,28 @@ fn destroying_a_copy_spares_the_directory_of_a_store_that_was_moved() {
     // A list without any of its directories suggests a mistyped root.
     let error = Store::destroy(&new, &options().directory(&old)).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);
+}
+
+#[test]
+fn a_repair_replaces_anything_at_the_list_of_backups() {
+    let circle: Trap = |path, _| symlink(path, path).unwrap();
+    for (kind, trap) in TRAPS.into_iter().chain([("loop", circle)]) {
+        let dir = tempfile::tempdir().unwrap();
+        let [root, outside] = ["store", "outside"].map(|name| dir.path().join(name));
+        use_store(&root).unwrap();
+        fs::create_dir(&outside).unwrap();
+        fs::write(outside.join("secret"), SECRET).unwrap();
+        let before = contents(&outside);
+        let path = root.join(".spanlog/backed-up");
+        trap(&path, &outside);
+        let verify = || {
+            let mut verification = Verification::new(&root, &options()).unwrap();
+            verification.run().unwrap();
+            verification
+        };
+        RepairPlan::of(&verify()).unwrap().apply().unwrap();
+        assert!(fs::symlink_metadata(&path).unwrap().is_file(), "{kind}");
+        assert!(verify().findings().is_empty(), "{kind}");
+        assert!(contents(&outside) == before, "{kind}");
+    }
 }

@@ -1,11 +1,11 @@
 //! Keeps the list of damage in agreement with the log, saves it and reports it (decision 119).
 
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::{BoundedRoot, registry_path};
+use crate::directory::{BoundedRoot, Directories, registry_path};
 use crate::disk::{Disk, is_device_error};
 use crate::engine::Engine;
 use crate::engine::entries::review_entries;
@@ -195,13 +195,16 @@ pub(crate) fn save_damage(engine: &Engine) {
 
 /// Adds ranges to the file of a store that this process has not opened for writing, as far as it
 /// may. Each is within one segment. A writer examines them in its next [`review_damage`].
-pub fn note_damage(disk: &dyn Disk, root: &Path, found: &[DamagedRange], segment_len: u64) {
+pub fn note_damage(disk: &Arc<dyn Disk>, directories: &Arc<Directories>, found: &[DamagedRange]) {
+    let root = &directories.root;
+    let segment_len = directories.segment_len();
     let note = || {
         // A store of RocketMQ gets no file of spanlog.
         if found.is_empty() || disk.is_read_only(root) || disk.stat(&registry_path(root))?.is_none()
         {
             return Ok(());
         }
+        BoundedRoot::check_through(directories, Arc::clone(disk))?;
         let path = private_dir(root).join(DAMAGE);
         let list = DamageList::default();
         list.load(|| Ok(disk.read(&path)?.unwrap_or_default()), None, segment_len)?;

@@ -20,6 +20,8 @@ use crate::disk::PRIVATE_DIR;
 
 /// The file that is locked by the process that assigns the store its role, under `.spanlog/`.
 pub(crate) const AGENT_LOCK: &str = "agent-lock";
+/// Locked while a backup changes [`LAST_BACKUP`].
+pub const BACKUP_LOCK: &str = "backup-lock";
 
 /// What that process knows of the group, under `.spanlog/`.
 pub const AGENT: &str = "agent";

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ABORT, ACKNOWLEDGED, AGENT, AGENT_LOCK, BRIDGES, CATALOGUE, CEILINGS, CHECKPOINT, DAMAGE,
+    ABORT, ACKNOWLEDGED, AGENT, AGENT_LOCK, BACKUP_LOCK, BRIDGES, CATALOGUE, CEILINGS, CHECKPOINT, DAMAGE,
     DELETIONS, DESTROYING, EXPIRATIONS, FLOORS, FLOORS_COPY, JOURNAL, KEYS, LAST_BACKUP, LOCK,
     LOSSES, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE,
     SAVED, SOCKET, SOURCE, WATERMARKS,
@@ -173,6 +173,7 @@ impl StoreFile {
         private(FileKind::Reserve, &RESERVE, IfBad::Rebuilt),
         private(FileKind::Label, &["label", "manifest"], IfBad::Refused("remove the file")),
         private(FileKind::Lock, &[AGENT_LOCK], IfBad::Refused("remove the file")),
+        private(FileKind::Lock, &[BACKUP_LOCK], IfBad::Rebuilt),
         private(FileKind::Agent, &[AGENT], IfBad::Rebuilt),
         private(FileKind::Socket, &[SOCKET], IfBad::Rebuilt),
         private(

@@ -292,7 +292,7 @@ fn finish_moves(survey: &Survey) -> bool {
 /// Turns the bytes that were cut off segment files into corrupt ones, if the operator accepts to
 /// skip those. Returns true if files have changed.
 fn extend_short_files(survey: &Survey) -> Result<bool> {
-    let Survey { disk, root, options, .. } = survey;
+    let Survey { disk, directories, options, .. } = survey;
     if options.read_only || options.on_damage != OnDamage::Skip || survey.watermarks.is_none() {
         return Ok(false);
     }
@@ -301,11 +301,11 @@ fn extend_short_files(survey: &Survey) -> Result<bool> {
         if let Some(len) = *expected_len
             && found.len < len
             && found.base < survey.flushed()
-            && survey.directories.drives().is_writable(found.directory)
+            && directories.drives().is_writable(found.directory)
         {
             let positions = found.base + found.len..found.base + len;
             let cut = DamagedRange { positions, cause: DamageCause::Corrupt };
-            note_damage(disk.as_ref(), root, &[cut], len);
+            note_damage(disk, directories, &[cut]);
             resize(disk.as_ref(), &found.path, len)?;
             has_changed = true;
         }

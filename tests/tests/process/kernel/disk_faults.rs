@@ -424,6 +424,27 @@ fn a_reader_backs_up_a_frozen_root() {
     });
 }
 
+/// Its damage cannot be noted there.
+#[test]
+fn a_damaged_store_on_a_frozen_root_is_verified() {
+    run(Kind::Ext4, Cell::new, |cell| {
+        let root = cell.disk.dir().join("root");
+        let store = Store::open(&root, bare_options()).unwrap();
+        cell.append(&store, 5);
+        let path = store.segments().unwrap().remove(0).path;
+        store.close().unwrap();
+        let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
+        std::os::unix::fs::FileExt::write_all_at(&file, b"wrong", 100).unwrap();
+        drop(file);
+        let frozen = cell.disk.freeze();
+        let mut verification = spanlog::repair::Verification::new(&root, &bare_options()).unwrap();
+        verification.run().unwrap();
+        verification.note_damage();
+        assert!(!verification.is_sound());
+        drop(frozen);
+    });
+}
+
 fn check_frozen_root(cell: &Cell) {
     let options = bare_options().durability(cell.durability).directory(cell.healthy());
     let store = Store::open(cell.disk.dir().join("root"), options).unwrap();

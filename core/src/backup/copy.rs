@@ -11,7 +11,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::segment::is_filler;
 use spanlog_engine::log::{Ancestry, DamageCause, DamagedRange, Descent, Purpose};
 use spanlog_engine::maintenance::cleaner::skip_first_segment;
-use spanlog_engine::maintenance::mirror::Mirror;
+use spanlog_engine::maintenance::backup_log::BackupLog;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::record::check_record_size;
 
@@ -232,7 +232,7 @@ impl<'a> StoreCopy<'a> {
 
     fn omit(&mut self, kind: ErrorKind, range: &Range<Position>) -> Result<()> {
         self.report_omission(kind, range);
-        self.update.map_or(Ok(()), |update| update.mirror.omit(range))
+        self.update.map_or(Ok(()), |update| update.log.omit(range))
     }
 
     /// Reports that the copy lacks a range. It fails at its end, unless the options expect that.
@@ -293,9 +293,9 @@ impl<'a> StoreCopy<'a> {
         target.cursors.truncate()?;
         target.limit_deleted_topics();
         if let Some(update) = self.update {
-            update.mirror.save_losses()?;
+            update.log.save_losses()?;
             engine.lineage().save(self.ancestry.clone())?;
-            let healed = update.mirror.heal();
+            let healed = update.log.heal();
             // Any new record may have ended a parked message, and an error may follow some.
             if !matches!(healed, Ok(0)) {
                 target.parking.forget()?;
@@ -303,7 +303,7 @@ impl<'a> StoreCopy<'a> {
             healed?;
             // An earlier update has left it out.
             if let Some(range) =
-                update.mirror.awaited().first().filter(|range| range.start < self.start)
+                update.log.awaited().first().filter(|range| range.start < self.start)
             {
                 self.report_omission(ErrorKind::Offline, range);
             }
@@ -334,12 +334,12 @@ fn begin_update<'a>(
         begun.time_ms = known.time_ms;
         begun.omitted = known.omitted;
     }
-    let mirror = Mirror::begin(&target.engine, &source.engine, begun)?;
+    let log = BackupLog::begin(&target.engine, &source.engine, begun)?;
     // The source has fillers for these messages, which are copied like records.
     for loss in source.losses()?.iter().filter(|loss| loss.bytes == 0) {
-        mirror.omit(&loss.positions)?;
+        log.omit(&loss.positions)?;
     }
-    Ok(Update { source, target, mirror })
+    Ok(Update { source, target, log })
 }
 
 fn begin_conversion(source: &LocalStore, target: &LocalStore) -> Result<()> {

@@ -7,7 +7,7 @@ use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::engine::deletions::records_end;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_messages_before};
-use spanlog_engine::maintenance::mirror::Mirror;
+use spanlog_engine::maintenance::backup_log::BackupLog;
 use spanlog_engine::record::is_system_topic;
 
 use crate::backup::moment::Moment;
@@ -20,16 +20,16 @@ use crate::store::LocalStore;
 pub struct Update<'a> {
     pub source: &'a LocalStore,
     pub target: &'a LocalStore,
-    pub mirror: Mirror<'a>,
+    pub log: BackupLog<'a>,
 }
 
 impl Update<'_> {
     pub fn enter_segment(self, position: Position) -> Result<()> {
-        self.target.cleaner.with_room(|| self.mirror.enter_segment(position))
+        self.target.cleaner.with_room(|| self.log.enter_segment(position))
     }
 
     pub fn fill_to(self, position: Position, store_ms: i64) -> Result<bool> {
-        self.target.cleaner.with_room(|| self.mirror.fill_to(position, store_ms))
+        self.target.cleaner.with_room(|| self.log.fill_to(position, store_ms))
     }
 
     /// Appends the records that the target lacks, and returns their number. Requires: their segment
@@ -48,9 +48,9 @@ impl Update<'_> {
             if self.begins_again(&queue, offset)? {
                 self.append_before(run, view.position())?;
                 self.forget(&queue, offset)?;
-            } else if Mirror::is_far_ahead(&queue, offset) {
+            } else if BackupLog::is_far_ahead(&queue, offset) {
                 self.append_before(run, view.position())?;
-                self.mirror.expect_gap(&queue, offset)?;
+                self.log.expect_gap(&queue, offset)?;
                 self.append_before(run, view.position() + u64::from(view.size()))?;
             }
         }
@@ -62,7 +62,7 @@ impl Update<'_> {
 
     fn append_before(self, run: &Run, end: Position) -> Result<()> {
         let start = self.target.engine.log().appended().clamp(run.start, end);
-        self.target.cleaner.with_room(|| self.mirror.append(start, run.slice(start..end)))
+        self.target.cleaner.with_room(|| self.log.append(start, run.slice(start..end)))
     }
 
     /// Returns true if a message at `offset` belongs to a later use of the queue's name.
@@ -100,7 +100,7 @@ impl Update<'_> {
             let error = Error::new(ErrorKind::Invalid, text).with_advice(&advice);
             return Err(error.at(root).with_limit(end.get()));
         }
-        self.mirror.forget_losses(queue)?;
+        self.log.forget_losses(queue)?;
         let offsets = NextOffsets::from([((queue.topic().to_owned(), queue.id()), offset)]);
         target.cleaner.between_deletions(|| target.journal.reset_queues(&offsets))
     }

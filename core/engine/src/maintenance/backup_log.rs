@@ -28,12 +28,12 @@ const FILLER_BYTES: u64 = 256 << 10;
 /// The log of a backup during an update. Requires: no other thread appends. After an error, each
 /// call may be repeated.
 #[derive(Clone, Copy, Debug)]
-pub struct Mirror<'a> {
+pub struct BackupLog<'a> {
     engine: &'a Engine,
     source: &'a Engine,
 }
 
-impl<'a> Mirror<'a> {
+impl<'a> BackupLog<'a> {
     /// Marks the log as a copy, durably.
     pub fn begin(engine: &'a Engine, source: &'a Engine, ancestry: Ancestry) -> Result<Self> {
         engine.log.admit(Purpose::Maintenance)?;
@@ -114,7 +114,7 @@ impl<'a> Mirror<'a> {
         self.engine.flush_and_index_to(end)
     }
 
-    /// Returns true if a message at `offset` needs [`Mirror::expect_gap`], or else would be taken
+    /// Returns true if a message at `offset` needs [`BackupLog::expect_gap`], or else would be taken
     /// for corrupt.
     #[must_use]
     pub fn is_far_ahead(queue: &ConsumeQueue, offset: QueueOffset) -> bool {
@@ -209,7 +209,7 @@ impl<'a> Mirror<'a> {
 }
 
 /// All that the backup has passed is durable in its source, even if a reader cannot tell yet.
-impl Source for Mirror<'_> {
+impl Source for BackupLog<'_> {
     fn name(&self) -> String {
         self.source.root.display().to_string()
     }

@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::json;
 use spanlog::config::{DirectoryOptions, OptionChange, OptionInfo, OptionScope};
 use spanlog::internal::disk::{Disk, OsDisk};
+use spanlog::report::Protection;
 use spanlog::{Error, ErrorKind, Options, Store};
 use spanlog_args::directory::{self, NewPaths};
 use spanlog_args::failure::{Failure, Outcome};
@@ -14,6 +15,7 @@ use spanlog_args::store::{StoreArgs, Target};
 
 use crate::opening::Open;
 use crate::output::Output;
+use crate::redundancy;
 use crate::table::Table;
 
 const INIT_HELP: &str = "\
@@ -69,6 +71,12 @@ pub fn init(args: &InitArgs, output: &mut Output) -> Outcome<()> {
     directory::grant(&target.root, &target.options.directories)?;
     let store = target.clone().open(output)?;
     store.configure(&Options::new().shared(is_shared))?;
+    let inspection = store.inspect()?;
+    if inspection.redundancy.protection == Protection::Unprotected
+        && redundancy::has_several_disks(&inspection.directories)
+    {
+        log::warn!("the store is {}", redundancy::UNPROTECTED);
+    }
     store.close()?;
     show(target, &[], output)
 }

@@ -7,13 +7,13 @@ use indicatif::HumanBytes;
 use serde::{Serialize, Serializer};
 use spanlog::ErrorKind;
 use spanlog::config::Role;
-use spanlog::report::{DirectoryReport, Loss, Pressure, Replication, ReplicationState};
+use spanlog::report::{DirectoryReport, Loss, Pressure, Protection, Replication, ReplicationState};
 use spanlog_args::failure::{Cause, Failure};
 
-use crate::losses;
 use crate::output::counted;
 use crate::status::{Reports, Status};
 use crate::totals::{Totals, deletes_when_full, root_limit, when_full};
+use crate::{losses, redundancy};
 
 /// How long a forced deletion is reported. A full store frees space at once, so a look would rarely
 /// find it without any.
@@ -40,6 +40,8 @@ pub enum Kind {
     Damaged,
     /// Messages were abandoned. The operator knows, so this and the rest are only warnings.
     Abandoned,
+    /// Messages are on one disk, although the store has redundancy.
+    Degraded,
     /// Segments are deleted before they expire, or that frees no space.
     Full,
     /// The disk of the root is above `clean`, and will be full before those of the log.
@@ -60,7 +62,7 @@ pub enum Kind {
 
 impl Kind {
     /// Each kind with its name in JSON and metrics.
-    pub const NAMES: [(Self, &str); 17] = [
+    pub const NAMES: [(Self, &str); 18] = [
         (Self::Unreadable, "unreadable"),
         (Self::Poisoned, "poisoned"),
         (Self::Offline, "offline"),
@@ -70,6 +72,7 @@ impl Kind {
         (Self::Failing, "failing"),
         (Self::Damaged, "damaged"),
         (Self::Abandoned, "abandoned"),
+        (Self::Degraded, "degraded"),
         (Self::Full, "full"),
         (Self::RootFilling, "root_filling"),
         (Self::Slow, "slow"),
@@ -158,6 +161,7 @@ impl Health {
                     health.check_disk(directory);
                 }
                 health.check_losses(reports);
+                health.check_redundancy(reports);
                 health.check_indexes(reports);
                 health.check_appends(reports, status.time_ms);
                 health.check_root(&reports.inspection.root_disk);
@@ -238,6 +242,11 @@ impl Health {
                 self.advise("then take it out of the store", &remove);
             } else if directory.still_needed.is_some() {
                 self.advise("keep it: it may have the only file of an offline segment", "");
+            } else if reports.inspection.redundancy.protection != Protection::Unprotected {
+                self.advise(
+                    "if it is gone for good, replace it",
+                    &format!("disks replace {path} NEW"),
+                );
             } else {
                 let replace = format!("disks replace {path} NEW --backup BACKUP");
                 self.advise("if it is gone for good, replace it", &replace);
@@ -248,11 +257,11 @@ impl Health {
             && let Some(reason) = &directory.still_needed
         {
             self.add(Kind::Draining, format!("{name} is draining"), reason.clone());
-        } else if directory.role == Role::Draining && directory.segments == 0 {
+        } else if directory.role == Role::Draining && directory.segments + directory.mirrors == 0 {
             self.add(Kind::Draining, format!("{name} is drained"), "");
             self.advise("take it out of the store", &format!("disks remove {path} --apply"));
         } else if directory.role == Role::Draining && !reports.is_from_owner {
-            let left = counted(directory.segments as u64, "segment");
+            let left = counted((directory.segments + directory.mirrors) as u64, "segment");
             self.add(Kind::Draining, format!("{name} is draining"), format!("{left} left"));
             self.advise("move them now", &format!("disks drain {path}"));
         }
@@ -283,6 +292,22 @@ impl Health {
             self.add(Kind::Slow, format!("{name} is slow"), why);
             self.advise("the store avoids it, and uses it again once it is fast", "");
             self.advise("if no other program keeps it busy, replace it", &drain);
+        }
+    }
+
+    fn check_redundancy(&mut self, reports: &Reports) {
+        let report = &reports.inspection.redundancy;
+        if !matches!(report.protection, Protection::Degraded | Protection::Rebuilding) {
+            return;
+        }
+        self.add(Kind::Degraded, "some messages have no second copy", redundancy::progress(report));
+        if !reports.is_from_owner {
+            self.advise(
+                "if no program has the store open, copy them now",
+                "disks rebalance --apply",
+            );
+        } else if report.protection == Protection::Degraded {
+            self.advise("if the other disks lack space, add one", "disks add DIR");
         }
     }
 

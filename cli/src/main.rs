@@ -35,6 +35,7 @@ mod query;
 mod queue;
 mod read;
 mod recover;
+mod redundancy;
 mod repair;
 mod replication;
 mod rocketmq;

@@ -4,7 +4,7 @@
 pub use spanlog_engine::directory::OptionChange;
 pub use spanlog_engine::options::{
     Compression, DeleteHours, DirectoryOptions, OnDamage, OptionInfo, OptionKind, OptionScope,
-    OptionValue, Placement, Quantifier, Role, Thresholds,
+    OptionValue, Placement, Quantifier, Redundancy, Role, Thresholds,
 };
 
 pub use crate::options::AddressSet;

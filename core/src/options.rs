@@ -14,7 +14,7 @@ use spanlog_engine::files::with_remedy;
 use spanlog_engine::options::value::parsed;
 use spanlog_engine::options::{
     Compression, DeleteHours, Durability, OnDamage, OptionKind, Options as EngineOptions,
-    Placement, Quantifier, Table, Thresholds,
+    Placement, Quantifier, Redundancy, Table, Thresholds,
 };
 use spanlog_engine::{store_options, values};
 
@@ -103,6 +103,7 @@ impl From<&Options> for EngineOptions {
             directories,
             given,
             placement,
+            redundancy,
             segment_size,
             key_index,
             durability,

@@ -11,6 +11,7 @@ pub use spanlog_engine::index::missing::{Loss, LostMessages, Restoration};
 pub use spanlog_engine::log::Damaged;
 pub use spanlog_engine::maintenance::cleaner::DeletedSegment;
 pub use spanlog_engine::maintenance::mover::MoveReport;
+pub use spanlog_engine::maintenance::redundancy::{Protection, RedundancyReport};
 pub use spanlog_engine::maintenance::scrub::ScrubReport;
 pub use spanlog_engine::recovery::Recovery;
 

@@ -83,6 +83,8 @@ tests:
       - {series: 'spanlog_problems{kind="poisoned"}', values: 1x20}
       - {series: 'spanlog_problems{kind="move_blocked"}', values: 1x20}
       - {series: 'spanlog_problems{kind="replication"}', values: 1x20}
+      - {series: 'spanlog_protection{state="degraded"}', values: 1x20}
+      - {series: 'spanlog_protection{state="protected"}', values: 1x20}
       - {series: 'spanlog_lag_seconds{cursor="c"}', values: 3500+60x20}
       - {series: 'spanlog_jobs{state="dead"}', values: 1x20}
       - {series: 'spanlog_jobs{state="ready"}', values: 1x20}
@@ -103,6 +105,7 @@ tests:
           - {labels: '{alertname="SpanlogExporterDown"}', value: 1}
           - {labels: '{alertname="SpanlogStoreUnavailable"}', value: 2}
           - {labels: '{alertname="SpanlogPoisoned"}', value: 1}
+          - {labels: '{alertname="SpanlogDegraded"}', value: 1}
           - {labels: '{alertname="SpanlogMoveBlocked"}', value: 1}
           - {labels: '{alertname="SpanlogReplicationStopped"}', value: 1}
           - {labels: '{alertname="SpanlogCursorLag"}', value: 1}

@@ -120,6 +120,14 @@ groups:
           summary: The store on {{ $labels.instance }} is full
           description: It deletes segments early, or that frees no space. See `spanlog disks`.
 
+      - alert: SpanlogDegraded
+        expr: spanlog_protection{state="degraded"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The store on {{ $labels.instance }} cannot restore its redundancy
+          description: Another dead disk would lose messages. `spanlog disks` has the reason.
+
       - alert: SpanlogMoveBlocked
         expr: spanlog_problems{kind="move_blocked"} > 0
         for: 15m

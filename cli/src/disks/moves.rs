@@ -94,7 +94,8 @@ pub fn rebalance(apply: Apply, target: Target, output: &mut Output) -> Outcome<(
     let open = if apply.is_given { Target::open_existing } else { Target::open_read_only };
     let store = open(target, output)?;
     let moves = store.plan_rebalance()?;
-    if !output.is_json() {
+    let has_work = apply.is_given && store.inspect()?.redundancy.remaining_segments > 0;
+    if !output.is_json() && !(has_work && moves.is_empty()) {
         if moves.is_empty() {
             output.line("the disks are balanced: no segment has to move")?;
             return Ok(store.close()?);

@@ -3,13 +3,14 @@
 use anstyle::{AnsiColor, Style};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
-use spanlog::report::{CleanPlan, DirectoryReport, Loss, Pressure};
+use spanlog::report::{CleanPlan, DirectoryReport, Inspection, Loss, Pressure};
 use spanlog_args::failure::{Failure, Outcome};
 
 use crate::activity;
 use crate::health::{Health, appends_text, refusal};
 use crate::losses;
 use crate::output::{Output, counted};
+use crate::redundancy;
 use crate::status::{Reports, Status};
 use crate::table::{Cell, Table};
 use crate::topics;
@@ -53,6 +54,7 @@ fn to_json(reports: &Reports, health: &Health) -> Value {
         "retention_ms": u64::try_from(reports.policy.retention.as_millis()).unwrap_or(u64::MAX),
         "delete_hours": reports.policy.delete_hours.to_string(),
         "moves": reports.moves(),
+        "redundancy": inspection.redundancy,
         "next": reports.plan,
     })
 }
@@ -69,6 +71,10 @@ fn print(reports: &Reports, health: &Health, output: &mut Output) -> Outcome<()>
     }
     output.line(format_args!("\nstore      {}", reports.source()))?;
     output.line(format_args!("appends    {}", appends_text(reports)))?;
+    let Inspection { redundancy, directories, .. } = &reports.inspection;
+    if let Some(text) = redundancy::text(redundancy, directories) {
+        output.line(format_args!("redundancy {text}"))?;
+    }
     if let Some(text) = totals.capacity_text() {
         output.line(format_args!("capacity   {text}"))?;
     }

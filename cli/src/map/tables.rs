@@ -11,6 +11,7 @@ use super::html::{escape, table};
 use crate::activity;
 use crate::losses;
 use crate::output::counted;
+use crate::redundancy;
 use crate::replication::{lag_bytes, standing, summary};
 use crate::status::Reports;
 use crate::topics;
@@ -105,7 +106,12 @@ pub fn replication(reports: &Reports) -> String {
 
 /// Lists the policy in force.
 pub fn policy(reports: &Reports) -> String {
-    let rows = reports.policy_rows().into_iter().map(|(name, text)| [name.to_owned(), text]);
+    let inspection = &reports.inspection;
+    let mut rows = reports.policy_rows();
+    if let Some(text) = redundancy::text(&inspection.redundancy, &inspection.directories) {
+        rows.insert(0, ("redundancy", text));
+    }
+    let rows = rows.into_iter().map(|(name, text)| [name.to_owned(), text]);
     table(["setting", "value"], rows)
 }
 

@@ -16,6 +16,7 @@ pub mod expirations;
 pub mod logged_checkpoint;
 pub mod losses;
 mod returned;
+pub mod stand_ins;
 pub(crate) mod torn;
 
 use std::path::{Path, PathBuf};

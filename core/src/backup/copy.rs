@@ -10,8 +10,8 @@ use spanlog_engine::engine::logged_checkpoint::is_checkpoint_part;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::segment::is_filler;
 use spanlog_engine::log::{Ancestry, DamageCause, DamagedRange, Descent, Purpose};
-use spanlog_engine::maintenance::cleaner::skip_first_segment;
 use spanlog_engine::maintenance::backup_log::BackupLog;
+use spanlog_engine::maintenance::cleaner::skip_first_segment;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::record::check_record_size;
 

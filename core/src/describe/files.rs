@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use spanlog_engine::base::waiting::Waiters;
-use spanlog_engine::directory::{Policy, SavedWatermarks};
+use spanlog_engine::directory::{MirrorValidity, Policy, SavedWatermarks};
 use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{Access, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -95,6 +95,7 @@ pub fn describe_file(
         FileKind::Catalogue => vec![decode(whole("catalogue"), path, &read()?, catalogue)],
         FileKind::Losses => vec![decode(whole("losses"), path, &read()?, losses)],
         FileKind::Damage => vec![decode(whole("damage"), path, &read()?, damaged_ranges)],
+        FileKind::Mirrors => vec![decode(whole("mirrors"), path, &read()?, mirror_validity)],
         FileKind::Parked => vec![decode(whole("parked set"), path, &read()?, parked_set)],
         FileKind::Source => vec![decode(whole("source"), path, &read()?, ancestry)],
         FileKind::LastBackup => vec![decode(whole("last backup"), path, &read()?, last_backup)],
@@ -257,6 +258,15 @@ fn last_backup(mut element: Element, bytes: &[u8]) -> Option<Element> {
         element.add("time_ms", time_ms);
     }
     element.add("backups", remembered.ends.len());
+    Some(element)
+}
+
+fn mirror_validity(mut element: Element, bytes: &[u8]) -> Option<Element> {
+    let validity = MirrorValidity::decode(bytes).ok()?;
+    element.add("number", validity.number);
+    for (id, end) in validity.ends {
+        element.add("valid", format!("directory {id} up to {end}"));
+    }
     Some(element)
 }
 

@@ -10,6 +10,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use spanlog_engine::base::counters::FLUSH_LIMITS_US;
 use spanlog_engine::maintenance::mover::MoveReport;
+use spanlog_engine::maintenance::redundancy::{Protection, RedundancyReport};
 
 use crate::cursor::{JobState, Lag};
 use crate::host::report::{DirectoryReport, Metrics, TopicReport, Watermarks};
@@ -64,6 +65,7 @@ impl Collector for Report {
                     metrics.replication.iter().try_for_each(|one| write_replication(out, one))?;
                 }
                 write_scrub(out, metrics)?;
+                write_redundancy(out, &metrics.redundancy)?;
                 write_lags(out, metrics)?;
                 write_jobs(out, metrics)?;
                 write_topics(out, &metrics.topics)?;
@@ -133,6 +135,18 @@ fn write_moves(out: &mut Output<'_>, moves: &MoveReport) -> fmt::Result {
     out.counter("moved_bytes", "Bytes moved between directories.", moves.moved_bytes)?;
     out.gauge("move_remaining_bytes", "Bytes that wait to be moved.", moves.remaining_bytes)?;
     out.gauge("move_blocked", "1 if segments cannot be moved.", moves.blocked.is_some().into())
+}
+
+fn write_redundancy(out: &mut Output<'_>, report: &RedundancyReport) -> fmt::Result {
+    let states = Protection::ALL.map(|state| Sample {
+        labels: vec![("state", state.to_string())],
+        value: u64::from(state == report.protection),
+    });
+    out.gauges("protection", "1 for the state of the redundancy.", states.into())?;
+    if let Some(time_ms) = report.remaining_ms {
+        out.gauge("rebuild_remaining_seconds", "Time until all is on two disks.", time_ms / 1000)?;
+    }
+    out.gauge("rebuild_remaining_bytes", "Bytes that lack a second copy.", report.remaining_bytes)
 }
 
 fn write_scrub(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {

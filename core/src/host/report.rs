@@ -12,6 +12,7 @@ use spanlog_engine::index::consume_queue::Bounds;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::log::Damaged;
 use spanlog_engine::maintenance::mover::MoveReport;
+use spanlog_engine::maintenance::redundancy::RedundancyReport;
 use spanlog_engine::maintenance::scrub::ScrubReport;
 use spanlog_engine::options::{Role, Thresholds};
 
@@ -65,6 +66,8 @@ pub struct DirectoryReport {
     pub segments: usize,
     /// The space that the segments take, in bytes.
     pub segment_bytes: u64,
+    /// Number of mirrors that it has of the segments of other directories.
+    pub mirrors: usize,
     /// Why the directory cannot be removed even without segments, if that is so.
     pub still_needed: Option<String>,
     /// Why its disk counts as much slower than the others, if it does. Until it recovers, it only
@@ -191,6 +194,8 @@ pub struct Inspection {
     pub losses: Vec<Loss>,
     /// The progress and the results of scrubbing.
     pub scrub: ScrubReport,
+    /// The protection against the loss of a disk.
+    pub redundancy: RedundancyReport,
     /// The length of the log that has yet to be indexed for a new root, or for queues that have
     /// lost their files, in bytes. Otherwise 0.
     pub backfill_bytes: u64,
@@ -282,6 +287,8 @@ pub struct Metrics {
     pub moves: MoveReport,
     /// The progress and the results of scrubbing.
     pub scrub: ScrubReport,
+    /// The protection against the loss of a disk.
+    pub redundancy: RedundancyReport,
     /// The cursors with their lag.
     pub cursors: Vec<CursorReport>,
     /// The directories with their disk usage.

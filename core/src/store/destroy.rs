@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use spanlog_engine::directory::{
     Policy, Registry, aside_dirs, check_labels, check_ownership, claim_links, default_directory,
     follow_labels, is_given, is_labeled_for, lock_directories, read_registry,
-    refuse_segment_directory, remove_segment_reserve, remove_unnamed_files, resolve, select_given,
-    write_registry,
+    refuse_segment_directory, remove_mirrors, remove_segment_reserve, remove_unnamed_files,
+    resolve, select_given, write_registry,
 };
 use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -207,6 +207,7 @@ fn remove_segments(disk: &dyn Disk, dir: &Path) -> Result<()> {
             disk.remove(&dir.join(entry.name))?;
         }
     }
+    remove_mirrors(disk, dir)?;
     remove_moved_keys(disk, dir, &BTreeSet::new())?;
     remove_segment_reserve(disk, dir)
 }

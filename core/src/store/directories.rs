@@ -10,6 +10,7 @@ use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::{has_key_files, look_for_stray_key_files};
 use spanlog_engine::maintenance::heal::{heal_from_old_files, restore_backup};
 use spanlog_engine::maintenance::loss::{abandon_missing, remove_directory};
+use spanlog_engine::maintenance::redundancy::heal_from_mirrors;
 use spanlog_engine::options::{DirectoryOptions, Role};
 
 use crate::store::LocalStore;
@@ -89,6 +90,7 @@ impl LocalStore {
         {
             log::warn!("cannot use the old files of lost segments yet: {error}");
         }
+        heal_from_mirrors(&self.engine, true);
         // Segments may have waited for their old files in this directory to be deleted.
         self.mover.finish_moves_now();
         self.mover.replan();

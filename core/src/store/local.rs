@@ -12,6 +12,7 @@ use spanlog_engine::engine::backfill::{advance_backfill, finish_backfill, is_bac
 use spanlog_engine::engine::background::{
     Next, Step, Workers, checkpoint_step, flush_step, index_step, prepare_step, probe_step,
 };
+use spanlog_engine::engine::stand_ins::uses_mirrors;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{ACKNOWLEDGED, LOCK, private_dir, with_remedy};
 use spanlog_engine::log::end_incomplete_segment;
@@ -307,7 +308,7 @@ impl LocalStore {
                 Task::Flush => engine.log().flushed() == engine.log().appended(),
                 Task::Checkpoint => true,
                 Task::Probe => engine.has_calm_disks(),
-                Task::Move => mover.report().remaining_segments == 0,
+                Task::Move => mover.is_idle(),
                 Task::Index | Task::Clean | Task::Prepare | Task::Deliver | Task::Scrub => false,
             };
             workers.add(task.name(), self.notifier(task), self.step(task), only_polls);
@@ -358,10 +359,14 @@ impl LocalStore {
             }
             Task::Probe => {
                 let cursors = Arc::clone(&self.cursors);
+                let mover = Arc::clone(&self.mover);
                 let mut seen = engine.losses_version();
                 let mut probe = probe_step(Arc::clone(&engine));
                 Box::new(move |now_ms| {
                     let next = probe(now_ms);
+                    if uses_mirrors(&engine) {
+                        mover.notifier.notify_always();
+                    }
                     let version = engine.losses_version();
                     // Messages that consumers have skipped may be readable again.
                     if seen != version && cursors.try_wake_all() {

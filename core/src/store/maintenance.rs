@@ -8,6 +8,7 @@ use spanlog_engine::engine::backfill::finish_backfill;
 use spanlog_engine::engine::damage::{load_damage, review_damage};
 use spanlog_engine::error::Result;
 use spanlog_engine::maintenance::cleaner::DeletedSegment;
+use spanlog_engine::maintenance::redundancy::heal_from_mirrors;
 use spanlog_engine::maintenance::scrub::{Pace, ScrubReport, report_scrub, request_scrub};
 
 use crate::store::LocalStore;
@@ -56,6 +57,7 @@ impl LocalStore {
             self.scrubber.wait();
         }
         review_damage(&self.engine);
+        heal_from_mirrors(&self.engine, true);
         while self.scrubber.has_due_repairs() {
             self.check_waiting("scrub")?;
             self.scrubber.wait();

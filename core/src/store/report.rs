@@ -8,6 +8,7 @@ use spanlog_engine::engine::backfill::backfill_bytes;
 use spanlog_engine::engine::background::{file_space, index_bytes};
 use spanlog_engine::engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::engine::damage::{report_damage, review_damage};
+use spanlog_engine::engine::stand_ins::use_stand_ins;
 use spanlog_engine::error::Result;
 use spanlog_engine::files::segment::Segment;
 use spanlog_engine::index::missing::Loss;
@@ -45,6 +46,7 @@ impl LocalStore {
         self.engine.check_open()?;
         self.engine.adopt_returned();
         self.engine.directories().probe_and_recover();
+        use_stand_ins(&self.engine);
         review_damage(&self.engine);
         Ok(self.directory_reports())
     }
@@ -101,6 +103,7 @@ impl LocalStore {
     pub(crate) fn losses(&self) -> Result<Vec<Loss>> {
         self.engine.check_open()?;
         self.engine.directories().probe();
+        use_stand_ins(&self.engine);
         self.known_losses()
     }
 
@@ -146,6 +149,7 @@ impl LocalStore {
             offline: offline_positions(&self.engine),
             losses: self.unless_root_fails(self.known_losses())?,
             scrub: report_scrub(&self.engine),
+            redundancy: self.mover.report_redundancy(),
             backfill_bytes: backfill_bytes(&self.engine),
             maps: self.engine.budget().in_use(),
             refused: self.engine.log().status().missing_end().map(str::to_owned).or(refused),
@@ -198,6 +202,7 @@ impl LocalStore {
             watermarks: self.watermarks()?,
             moves: self.mover.report(),
             scrub: report_scrub(engine),
+            redundancy: self.mover.report_redundancy(),
             replication: if self.replica.is_replicated() {
                 Some(self.replica.report()?)
             } else {
@@ -270,6 +275,7 @@ impl LocalStore {
     fn directory_report(&self, directory: Directory) -> DirectoryReport {
         let snapshot = self.engine.log().snapshot();
         let held = snapshot.segments().iter().filter(|segment| segment.directory() == directory.id);
+        let mirrors = snapshot.mirrors().iter().filter(|one| !snapshot.is_standing_in(one));
         let activity = self.engine.directories().drives().activity(&directory);
         DirectoryReport {
             still_needed: why_still_needed(&self.engine, &directory).map(str::to_owned),
@@ -278,6 +284,7 @@ impl LocalStore {
             thresholds: directory.disk_thresholds(),
             segments: held.clone().count(),
             segment_bytes: held.map(|segment| segment.allocated_bytes()).sum(),
+            mirrors: mirrors.filter(|mirror| mirror.file.directory() == directory.id).count(),
             path: directory.path,
             role: directory.role,
             device: directory.device,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use spanlog_engine::base::bytes::read_i64;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::{Policy, SavedWatermarks, read_registry};
+use spanlog_engine::directory::{MirrorValidity, Policy, SavedWatermarks, read_registry};
 use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{EntryKind, is_denied, is_out_of_resources};
 use spanlog_engine::engine::deletions::decode_deletions;
@@ -76,6 +76,11 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Damage => {
             if let Some(bytes) = disk.read(path)? {
                 decode_damage(&bytes).map_err(|error| error.at(path))?;
+            }
+        }
+        FileKind::Mirrors => {
+            if let Some(bytes) = disk.read(path)? {
+                MirrorValidity::decode(&bytes).map_err(|error| error.at(path))?;
             }
         }
         FileKind::Source => {

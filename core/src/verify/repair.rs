@@ -332,6 +332,7 @@ impl RepairPlan {
     pub fn apply(self) -> Result<Vec<PathBuf>> {
         self.survey.check_process()?;
         self.check_not_replicated()?;
+        self.check_not_mirrored()?;
         assert!(self.actions.is_sorted_by_key(order), "files are repaired before the log");
         let mut done = Done::default();
         {
@@ -383,6 +384,21 @@ impl RepairPlan {
             let text = "cannot repair the log of a replicated store: start the node, which \
                         fetches corrupt records, or remove this file if no other node has the log";
             return Err(Error::new(ErrorKind::Invalid, text).at(&path));
+        }
+        Ok(())
+    }
+
+    /// Refuses to give up a record that a mirror has.
+    fn check_not_mirrored(&self) -> Result<()> {
+        for action in &self.actions {
+            let RepairAction::Pad { range, .. } = action else { continue };
+            let snapshot = &self.survey.snapshot;
+            for mirror in snapshot.mirrors_at(range.start) {
+                if mirror.has_record_at(range.start) {
+                    let text = "the mirror has the damaged records: heal them with `spanlog scrub`";
+                    return Err(Error::new(ErrorKind::Invalid, text).at(mirror.file.path()));
+                }
+            }
         }
         Ok(())
     }

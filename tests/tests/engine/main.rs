@@ -39,6 +39,8 @@ mod lookup;
 mod losses;
 mod lost_offsets;
 mod many_queues;
+mod mirror_simulation;
+mod mirrors;
 mod missing_disks;
 mod missing_segments;
 mod moments;

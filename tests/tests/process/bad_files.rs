@@ -322,6 +322,8 @@ fn the_table_lists_exactly_the_files_that_exist() {
     let others = others.chain([FileKind::Acknowledged, FileKind::Agent]);
     // These exist only after a backup. `backups.rs` corrupts them.
     let others = others.chain([FileKind::Source, FileKind::LastBackup]);
+    // This one needs two file systems. `mirrors.rs` corrupts it.
+    let others = others.chain([FileKind::Mirrors]);
     let listed = StoreFile::ALL.iter().chain([&StoreFile::SEGMENT]).map(|file| file.kind);
     assert_eq!(found.chain(others).collect::<BTreeSet<_>>(), listed.collect());
     Store::destroy(subjects[0].intact(), &options()).unwrap();

@@ -24,6 +24,7 @@ const LOCKS_OF_THE_ENGINE: Record = &[
     (1, "no flush may protect a page during a store that must not fault"),
     (1, "durable appends ask which records a failover has left behind"),
     (1, "callers without background threads run the step of the scrub, as does closing"),
+    (1, "flushes, the mover and the healer all change the mirrors"),
 ];
 const KINDS_OF_FILES: Record = &[
     (24, BASELINE),
@@ -32,12 +33,14 @@ const KINDS_OF_FILES: Record = &[
     (1, "a node remembers its group, which etcd may forget"),
     (2, "after a crash, the log continues without the disk of its end"),
     (1, "damage that was found is still reported after a restart"),
+    (1, "a mirror on a missing disk may be outdated when it returns"),
 ];
 const OPTIONS: Record = &[
     (74, BASELINE),
     (2, "reading without a copy is a choice, because it risks SIGBUS"),
     (1, "the time for a scrub depends on the disks"),
     (1, "compression trades processor time for space"),
+    (1, "redundancy trades space for safety"),
 ];
 const C_FUNCTIONS: Record = &[
     (129, BASELINE),

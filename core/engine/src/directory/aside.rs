@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
-use crate::disk::{Disk, EntryKind, PRIVATE_DIR, store_dir_exists};
+use crate::disk::{Disk, EntryKind, PRIVATE_DIR, parent_of, store_dir_exists};
 use crate::error::{ErrorKind, Result};
 use crate::files::BLOCK_BYTES;
 use crate::files::segment::name::parse_saved_name;
@@ -20,8 +20,13 @@ pub(crate) struct SavedFile {
 /// Moves a file durably out of its segment directory, to one of [`aside_dirs`], and returns its new
 /// path.
 pub fn set_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
-    let dir = path.parent().expect("a segment file has a parent directory");
-    let name = path.file_name().expect("a segment file has a name");
+    set_aside_as(disk, path, path)
+}
+
+/// Sets the file at `path` aside as if it were at `usual`, on the same disk.
+pub(super) fn set_aside_as(disk: &dyn Disk, path: &Path, usual: &Path) -> Result<PathBuf> {
+    let dir = usual.parent().expect("a segment file has a parent directory");
+    let name = usual.file_name().expect("a segment file has a name");
     let [beside, inside] = aside_dirs(dir);
     let moved = match move_into(disk, path, &beside.join(name)) {
         Ok(moved) => moved,
@@ -30,7 +35,7 @@ pub fn set_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
             move_into(disk, path, &inside.join(name))?
         }
     };
-    disk.sync_dir(dir)?;
+    disk.sync_dir(parent_of(path))?;
     Ok(moved)
 }
 

@@ -95,8 +95,12 @@ impl State {
     pub(super) fn set_store_bytes(&mut self, store_bytes: Option<u64>, policy: &Options) {
         let segment_len = self.registry.segment_limit(policy);
         let pressure = self.root.capacity.unwrap_or_default().pressure;
-        self.root.capacity =
-            store_bytes.map(|used_bytes| Capacity { used_bytes, segment_len, pressure });
+        let copies = policy.redundancy.copies();
+        self.root.capacity = store_bytes.map(|used_bytes| Capacity {
+            used_bytes,
+            segment_len: copies * segment_len,
+            pressure,
+        });
         for directory in self.all() {
             // A directory's own thresholds always apply to its disk.
             directory.has_capacity =

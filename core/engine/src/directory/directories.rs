@@ -35,7 +35,9 @@ use crate::disk::{
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::private_dir;
 use crate::files::segment::name::parse_segment_name;
-use crate::files::segment::{Budget, Prefix, PrefixState, Segment, SegmentList, SegmentLocation};
+use crate::files::segment::{
+    Budget, MirrorKind, Prefix, PrefixState, Segment, SegmentList, SegmentLocation,
+};
 use crate::options::{DirectoryOptions, Options, Role};
 
 /// RocketMQ's default segment length, and the longest one that is chosen automatically.
@@ -371,10 +373,12 @@ impl Directories {
         prefixes
     }
 
-    /// Returns the segment of an existing file. It is read-only if the store or its directory is.
+    /// Returns the segment of an existing file. It is read-only if the store or its directory is,
+    /// or if it is a mirror.
     #[must_use]
     pub(crate) fn segment(&self, found: SegmentLocation) -> Arc<Segment> {
-        let may_write = !self.is_read_only && self.drives.is_writable(found.directory);
+        let is_fixed = self.is_read_only || MirrorKind::of(&found.path).is_some();
+        let may_write = !is_fixed && self.drives.is_writable(found.directory);
         let access = if may_write { Access::Write } else { Access::Read };
         let disk = self.drives.disk_of(found.directory);
         let mut segment = Segment::existing(&disk, &self.budget, found, access);

@@ -726,6 +726,11 @@ impl<T> Pending<T> {
         self.drive.offline_error()
     }
 
+    /// Takes the directory offline if `error`, of a write of this call, shows that its disk fails.
+    pub(crate) fn note_failure(&self, error: &Error) {
+        self.drive.note_failure(error);
+    }
+
     /// Stops waiting. The directory takes no segments until the call has returned.
     pub(super) fn abandon(&self) {
         let call = (Weak::clone(&self.running), self.drive.machine.call_limit_ms());

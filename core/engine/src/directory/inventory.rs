@@ -9,7 +9,7 @@ use crate::base::offsets::Position;
 use crate::directory::aside::set_aside;
 use crate::directory::duplicates::{Choice, choose};
 use crate::directory::prefixes::{FoundPrefix, take_prefixes};
-use crate::directory::registry::{Abandoned, LENGTHS, Registry};
+use crate::directory::registry::{Abandoned, LENGTHS, Registry, is_lost};
 use crate::directory::retention::Directory;
 use crate::directory::root::refuse_dledger_segment;
 use crate::directory::{PRIVATE_DIR, SavedWatermarks};
@@ -346,6 +346,12 @@ impl Inventory {
             |found: &mut SegmentLocation| registry.unsealed_from(found.base).is_some();
         self.unsealed = self.segments.extract_if(.., is_unsealed).collect();
         self.find_gaps();
+    }
+
+    /// Finds the gaps again, apart from those that are `lost`.
+    pub(crate) fn find_gaps_except(&mut self, lost: &[Range<u64>]) {
+        self.find_gaps();
+        self.gaps.retain(|gap| !is_lost(lost, &(gap.start.get()..gap.end.get())));
     }
 
     pub(super) fn find_gaps(&mut self) {

@@ -27,6 +27,12 @@ impl Leaving {
         Self { segment: Arc::clone(segment), drive: drives.drive(segment.directory()), file }
     }
 
+    /// Opens the file, for a segment that is not mapped.
+    pub(crate) fn open_file(&mut self) -> Result<()> {
+        self.file = Some(self.call(|segment| segment.open_privately())?);
+        Ok(())
+    }
+
     /// Returns some `bytes` of the segment. What the file does not return is taken from the
     /// mapping: it still shows the cached pages of a file system that has shut down.
     pub(crate) fn read(&mut self, bytes: Range<u64>) -> Result<Vec<u8>> {

@@ -23,6 +23,7 @@ mod inventory;
 mod leaving;
 mod leftovers;
 mod manifest;
+mod mirrors;
 mod moving;
 mod next_segment;
 mod ownership;
@@ -63,6 +64,7 @@ pub use given::{create_root, is_given, select_given};
 pub use history::{History, MAX_GIVEN_VALUES};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
 pub use leftovers::Removal;
+pub use mirrors::{MirrorValidity, check_two_disks, remove_mirrors};
 pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for, lock_directories};
 pub use policy::{OptionChange, Policy};
 pub use queue_calls::QueueCalls;
@@ -93,6 +95,7 @@ pub(crate) use manifest::{
     outdate_logged, save_manifests, save_manifests_now, set_manifest_ends, set_manifest_start,
     void_ceilings, with_logged,
 };
+pub(crate) use mirrors::{FoundMirrors, MirrorFolder, has_shape};
 pub(crate) use moving::OldFiles;
 pub(crate) use prefixes::read_marker;
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};

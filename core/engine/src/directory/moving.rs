@@ -14,11 +14,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
+use crate::directory::aside::set_aside_as;
 use crate::directory::retention::Directory;
 use crate::directory::{Drives, set_aside};
-use crate::disk::Disk;
+use crate::disk::{Disk, parent_of};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::name::{is_moving, segment_paths};
+use crate::files::segment::name::{is_moving, segment_name, segment_paths};
 use crate::files::segment::{Segment, SegmentLocation};
 use crate::options::Role;
 
@@ -170,6 +171,30 @@ impl Drives {
         let disk = self.disk_of(id);
         let path = path.to_owned();
         self.call(id, move || work(disk.as_ref(), &path))
+    }
+
+    /// Moves a mirror to `path`, in its own directory, durably. No other file has that name.
+    pub(crate) fn rename_mirror(&self, mirror: &Segment, path: &Path) -> Result<()> {
+        let disk = self.disk_of(mirror.directory());
+        let old = mirror.path().to_owned();
+        let new = path.to_owned();
+        self.call(mirror.directory(), move || {
+            disk.rename(&old, &new)?;
+            disk.sync_dir(parent_of(&new))?;
+            disk.sync_dir(parent_of(&old))
+        })
+    }
+
+    /// Sets a mirror aside like a segment of its directory.
+    pub(crate) fn keep_old_mirror(&self, found: &SegmentLocation) -> Result<()> {
+        let Some(row) = self.registry().find(found.directory).cloned() else { return Ok(()) };
+        let disk = self.disk_of(row.id);
+        let path = found.path.clone();
+        let name = segment_name(found.base);
+        let kept =
+            self.call(row.id, move || set_aside_as(disk.as_ref(), &path, &row.path.join(name)))?;
+        log::warn!("a mirror that may be outdated is kept as {}", kept.display());
+        Ok(())
     }
 
     /// Sets a file of the directory `id` aside, where the healer still finds it.

@@ -73,6 +73,14 @@ pub(crate) struct Abandoned {
 }
 
 impl Registry {
+    /// Returns true if the segment at `base` was abandoned, also in part or perhaps, or if its end
+    /// is unknown. No mirror can simply take its place then.
+    pub(crate) fn is_given_up(&self, base: Position) -> bool {
+        let end = base.get() + self.segment_len;
+        let mut ranges = self.lost.iter().chain(&self.doubtful).chain(&self.unsealed);
+        ranges.any(|range| range.start < end && base.get() < range.end)
+    }
+
     /// Returns the end of the torn range that contains `position`, if there is one.
     pub(crate) fn end_of_torn(&self, position: Position) -> Option<Position> {
         let found = self.torn.iter().find(|torn| torn.contains(&position.get()));

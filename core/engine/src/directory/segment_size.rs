@@ -24,8 +24,13 @@ pub(super) fn segment_len_for(disk_bytes: u64, options: &Options) -> u64 {
         return by_disks;
     }
     // Twice the usual share if the longest record needs it. A small capacity limits the records.
-    let share: u64 = 1 << (options.capacity / SEGMENTS_PER_DISK).ilog2();
+    let share: u64 = 1 << (log_capacity(options) / SEGMENTS_PER_DISK).ilog2();
     record.clamp(share, 2 * share).min(by_disks)
+}
+
+/// Returns the part of the capacity that one copy of the log can have, or 0 if there is no limit.
+fn log_capacity(options: &Options) -> u64 {
+    options.capacity / options.redundancy.copies()
 }
 
 impl Registry {
@@ -33,7 +38,7 @@ impl Registry {
     /// segments, they end where those of a new store would: at a power of two below half their
     /// length.
     pub(super) fn segment_limit(&self, options: &Options) -> u64 {
-        let capacity = options.capacity;
+        let capacity = log_capacity(options);
         let is_queue = self.queue_file_len == NO_QUEUE_FILES;
         if capacity == 0 || capacity / MIN_WHOLE_SEGMENTS >= self.segment_len || is_queue {
             return self.segment_len;

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::directory::{OptionChange, save_manifests};
+use crate::directory::{OptionChange, check_two_disks, save_manifests};
 use crate::engine::Engine;
 use crate::error::Result;
-use crate::options::{Durability, Options, Origin};
+use crate::options::{Durability, Options, Origin, Redundancy};
 
 impl Engine {
     /// Saves the options that are given in `changes`, all or none, and puts them into force.
@@ -16,6 +16,10 @@ impl Engine {
         let directories = &self.directories;
         let before = self.policy();
         let changed = directories.options().changed_options(&*before, changes)?;
+        if changed.redundancy != before.redundancy && changed.redundancy != Redundancy::None {
+            check_two_disks(directories, None)?;
+            self.log.mirrors.set_used();
+        }
         if changed.durability != Durability::Group {
             // Before any append returns without a flush.
             self.log.stop_staging()?;

@@ -10,6 +10,7 @@ use crate::disk::{Disk, is_device_error};
 use crate::engine::Engine;
 use crate::engine::entries::review_entries;
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::Mirror;
 use crate::files::{DAMAGE, is_unreadable, private_dir, should_rebuild};
 use crate::index::consume_queue::backfill;
 use crate::index::key_index::IndexFile;
@@ -89,7 +90,13 @@ pub(crate) fn retry_unindexed(engine: &Engine) {
 /// Returns true if `position` is damaged, and is not expected to become readable by itself.
 #[must_use]
 pub fn is_lasting_damage(engine: &Engine, position: Position) -> bool {
+    let may_heal = |mirror: &Arc<Mirror>| {
+        position < mirror.end() && !mirror.was_asked_in_vain() && !engine.options.read_only
+    };
+    let snapshot = engine.log.snapshot();
+    let mut mirrors = snapshot.mirrors_at(position).iter();
     engine.log.damage.is_lasting(position, engine.disk.limits().sector_recovery_ms)
+        && !mirrors.any(|mirror| may_heal(mirror) && !snapshot.is_standing_in(mirror))
 }
 
 /// Returns true if only a backup could bring the record at `position` back. May read it.

@@ -9,6 +9,7 @@ use super::background::Checkpointer;
 use super::bridges::unsealed_file;
 use super::cuts::KnownLog;
 use super::losses::{LossList, announce_return, offline_gaps};
+use super::stand_ins::use_stand_ins;
 use super::torn::{give_up_torn, take_back_prefix};
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
@@ -16,7 +17,7 @@ use crate::directory::{Removal, apply_cuts, holds_records, read_marker};
 use crate::disk::{Entry, EntryKind};
 use crate::error::Result;
 use crate::files::segment::name::{is_moving, parse_segment_file, segment_name};
-use crate::files::segment::{Prefix, PrefixState, Segment, SegmentLocation};
+use crate::files::segment::{Prefix, PrefixState, Segment, SegmentLocation, is_mirror};
 use crate::index::membership::Indexes;
 use crate::log::{BadSectors, LogState, Purpose};
 
@@ -46,6 +47,7 @@ impl Engine {
             |segments| add_segments(self, segments),
         );
         apply_cuts(&self.directories);
+        use_stand_ins(self);
         take_back_prefixes(self);
         give_up_torn(self);
         if let Err(error) = settle_doubts(self) {
@@ -150,6 +152,8 @@ fn unknown_segments(
         let found = SegmentLocation::of(entry, base, directory.path.join(&entry.name), id);
         match snapshot.find(base) {
             _ if directory.is_cut(base) => {}
+            // The mover returns to the file, once the directory is online.
+            Some(segment) if is_mirror(segment) => {}
             Some(segment) if segment.directory() == id => drop(known.insert(base)),
             Some(_) if snapshot.prefix_at(base).is_some_and(|prefix| prefix.awaits(id)) => {}
             Some(_) if log.saved.has_failed(id, base) && !is_unlisted => {}
@@ -180,7 +184,8 @@ fn unknown_segments(
             }
         }
     }
-    let mut expected = snapshot.segments().iter().filter(|segment| segment.directory() == id);
+    let mut expected =
+        snapshot.segments().iter().filter(|one| one.directory() == id && !is_mirror(one));
     let is_complete = expected.all(|one| known.contains(&one.base()) && one.end() <= log.flushed());
     if is_complete { Some(unknown) } else { None }
 }

@@ -31,7 +31,9 @@ pub(crate) fn take_back_prefix(
             return Ok(false);
         }
     }
-    let Some(old) = OldFile::find(&engine.directories, copy, prefix)? else { return Ok(false) };
+    let Some(old) = OldFile::find(&engine.directories, &snapshot, prefix)? else {
+        return Ok(false);
+    };
     if !old.torn.is_empty() {
         // First, so that no reader finds an entry that points into a filler.
         give_up(engine, &old.torn)?;

@@ -73,6 +73,8 @@ pub enum Kind {
     Shortfall = 19,
     /// What the agent of a node knows of its group.
     Agent = 20,
+    /// Which mirrors are valid.
+    MirrorValidity = 21,
 }
 
 /// Returns the envelope of a value.

@@ -68,6 +68,7 @@ pub(crate) fn moved_keys_dir(directory: &Path) -> PathBuf {
 
 /// The saved watermarks, under `.spanlog/`.
 pub(crate) const WATERMARKS: &str = "marks";
+pub(crate) const MIRRORS: &str = "mirrors";
 
 /// Space that a directory or the last part of a file takes.
 pub(crate) const BLOCK_BYTES: u64 = 4096;

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ABORT, ACKNOWLEDGED, AGENT, AGENT_LOCK, BACKUP_LOCK, BRIDGES, CATALOGUE, CEILINGS, CHECKPOINT, DAMAGE,
-    DELETIONS, DESTROYING, EXPIRATIONS, FLOORS, FLOORS_COPY, JOURNAL, KEYS, LAST_BACKUP, LOCK,
-    LOSSES, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE,
-    SAVED, SOCKET, SOURCE, WATERMARKS,
+    ABORT, ACKNOWLEDGED, AGENT, AGENT_LOCK, BACKUP_LOCK, BRIDGES, CATALOGUE, CEILINGS, CHECKPOINT,
+    DAMAGE, DELETIONS, DESTROYING, EXPIRATIONS, FLOORS, FLOORS_COPY, JOURNAL, KEYS, LAST_BACKUP,
+    LOCK, LOSSES, MIRRORS, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION,
+    RESERVE, SAVED, SOCKET, SOURCE, WATERMARKS,
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible, list_if_exists};
 use crate::error::Result;
@@ -49,6 +49,8 @@ pub enum FileKind {
     Losses,
     /// The ranges of the log that are corrupt or cannot be read.
     Damage,
+    /// Which mirrors of segments are valid.
+    Mirrors,
     /// The snapshot of the parked messages: delayed and prepared ones that have not ended.
     Parked,
     /// The progress of all cursors, the state of the host, and the deleted topics.
@@ -166,6 +168,7 @@ impl StoreFile {
         private(FileKind::Catalogue, &[CATALOGUE], IfBad::Rebuilt),
         private(FileKind::Losses, &[LOSSES], IfBad::Rebuilt),
         private(FileKind::Damage, &[DAMAGE], IfBad::Rebuilt),
+        private(FileKind::Mirrors, &[MIRRORS], IfBad::Rebuilt),
         private(FileKind::Parked, &[PARKED], IfBad::Rebuilt),
         private(FileKind::Expirations, &[EXPIRATIONS], IfBad::Rebuilt),
         private(FileKind::Source, &[SOURCE], IfBad::Rebuilt),

@@ -16,7 +16,7 @@ use crate::log::ceilings::Ceilings;
 use crate::log::left_behind::LeftBehind;
 use crate::log::stall::Stall;
 use crate::log::tail::Tail;
-use crate::log::{Acks, DamageList, Lineage, LogState, Status, WatermarksFile, WritePath};
+use crate::log::{Acks, DamageList, Lineage, LogState, Mirrors, Status, WatermarksFile, WritePath};
 
 /// The commit log of one store. Any thread may use it; appends are serialized.
 ///
@@ -37,6 +37,7 @@ pub struct Log {
     pub(crate) lineage: Lineage,
     pub(crate) saved: WatermarksFile,
     pub(crate) ceilings: Ceilings,
+    pub(crate) mirrors: Mirrors,
     /// The directory and the base of each old file of a failover that the opening has passed over.
     pub(crate) stale_files: Vec<(u64, Position)>,
     /// The end of the log. Its mutex is the append lock.
@@ -118,6 +119,7 @@ impl Log {
             gauge: WriteGauge::new(directories.root_disk().limits().extra_write_bytes),
             lineage: Lineage::new(&directories, &directories.root),
             ceilings: Ceilings::new(&directories),
+            mirrors: Mirrors::default(),
             directories,
             status: Arc::new(recovered.status),
             segments: RwLock::new(recovered.segments),
@@ -268,8 +270,13 @@ impl Log {
     pub(super) fn advance_start(&self, start: Position) -> Vec<Arc<Segment>> {
         self.start.publish(start);
         expire_old_files(self, start);
-        let removed = self.segments.write().remove_before(start);
-        for segment in &removed {
+        let mut segments = self.segments.write();
+        let removed = segments.remove_before(start);
+        let mirrors = segments.remove_mirrors(|mirror| mirror.file.end() <= start);
+        drop(segments);
+        let is_second = |file: &&Arc<Segment>| removed.iter().all(|one| one.path() != file.path());
+        let mirrors = mirrors.iter().map(|mirror| &mirror.file).filter(is_second);
+        for segment in removed.iter().chain(mirrors) {
             segment.set_deleted();
             // Otherwise the process that writes the log has deleted them.
             if !self.status.is(LogState::ReadOnly) {
@@ -307,6 +314,7 @@ impl Log {
     pub(crate) fn close_files(&self) {
         *self.saved.file.lock() = None;
         self.ceilings.close();
+        self.mirrors.close();
         self.acks.close();
         self.tail.lock().open = None;
         self.started.lock().clear();

@@ -214,7 +214,7 @@ impl Log {
 
 /// Writes `bytes` to a new file, without the zeros at their end: the hole after an early padding
 /// must not take space. Returns the number of bytes that were written.
-fn write_used(file: &dyn File, at: u64, bytes: &[u8]) -> Result<u64> {
+pub(super) fn write_used(file: &dyn File, at: u64, bytes: &[u8]) -> Result<u64> {
     let Some(last) = bytes.iter().rposition(|&byte| byte != 0) else { return Ok(0) };
     file.write_at(at, &bytes[..=last])?;
     Ok(last as u64 + 1)

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
+use crate::directory::retention::Directory;
 use crate::directory::{Removal, SavedWatermarks};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::segment_name;
 use crate::files::segment::{Prefix, PrefixState, Segment};
-use crate::log::{Log, OldFile};
+use crate::log::{Log, OldFile, discard_mirrors};
 
 /// What has kept [`clear`] from removing a mark.
 #[derive(Debug)]
@@ -98,11 +99,15 @@ pub(super) fn remove_later(log: &Log, failed: &Segment) {
 /// Copies the prefix of a segment from its `old` file, and deletes that. Returns false if the log
 /// no longer lacks it. Requires: the directories do not change meanwhile.
 pub(crate) fn complete_prefix(log: &Log, base: Position, old: &OldFile) -> Result<bool> {
+    let awaited = awaited_files(log, base);
     let is_complete = fill_prefix(log, base, |segment, prefix| {
         old.complete(&log.directories, segment, prefix)?;
         log.left_behind.keep_only(&old.torn);
         Ok(())
     })?;
+    if is_complete && old.is_mirror() {
+        remove_awaited(log, base, awaited);
+    }
     let Some(file) = old.segment.as_ref().filter(|_| is_complete) else { return Ok(is_complete) };
     let drives = log.directories.drives();
     if !old.unreadable.is_empty() {
@@ -117,6 +122,26 @@ pub(crate) fn complete_prefix(log: &Log, base: Position, old: &OldFile) -> Resul
         remove(log, file);
     }
     Ok(true)
+}
+
+/// Returns the directories whose failed files may have the prefix of the segment at `base`.
+pub(super) fn awaited_files(log: &Log, base: Position) -> Vec<Directory> {
+    let current = log.snapshot().find(base).map(|segment| segment.directory());
+    let mut rows = log.directories.registry().directories;
+    rows.retain(|row| {
+        Some(row.id) != current
+            && log.saved.has_failed(row.id, base)
+            && has_prefix(log, row.id, base)
+    });
+    rows
+}
+
+/// Has those files removed, because another source has supplied the prefix.
+pub(super) fn remove_awaited(log: &Log, base: Position, awaited: Vec<Directory>) {
+    for row in awaited {
+        let path = row.path.join(segment_name(base));
+        log.directories.drives().remove_later(row.id, &path, Removal::Failed(base));
+    }
 }
 
 /// Has the prefix of the segment at `base` read from its `old` file, or makes it offline again.
@@ -157,6 +182,10 @@ pub(super) fn fill_prefix(
     write(segment, prefix)?;
     segment.count_rewrite();
     log.segments.write().set_prefix(base, None);
+    // Its mirror has fillers there.
+    if prefix.is_lost() || !prefix.unflushed().is_empty() {
+        discard_mirrors(log, &prefix.range)?;
+    }
     if let PrefixState::InOldFile(read) = &prefix.state {
         read.forward_to(segment, false);
     }

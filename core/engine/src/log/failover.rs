@@ -96,6 +96,18 @@ pub(super) fn fail_over(
     Ok(())
 }
 
+/// Returns the ids of the directories on the disks that have a mirror of the segment at `base`.
+pub(crate) fn directories_beside_mirrors(log: &Log, base: Position) -> Vec<u64> {
+    let registry = log.directories.registry();
+    let mut ids = Vec::new();
+    for mirror in log.snapshot().mirrors_at(base) {
+        let device = registry.find(mirror.file.directory()).map(|row| row.device);
+        let beside = registry.directories.iter().filter(|row| Some(row.device) == device);
+        ids.extend(beside.map(|row| row.id));
+    }
+    ids
+}
+
 /// Returns the error of a failover whose copy has failed.
 fn explain(segment: &Segment, reason: MoveReason, error: CopyError) -> Error {
     let is_unreadable = matches!(error, CopyError::Source(_));
@@ -269,6 +281,14 @@ impl Failover<'_> {
             MoveReason::Failed(_) | MoveReason::Draining => Vec::new(),
         };
         avoided.extend(self.prefix.as_ref().and_then(|prefix| prefix.source));
+        // The disk of its mirror is the last choice.
+        let mut apart = avoided.clone();
+        apart.extend(directories_beside_mirrors(self.log, failed.base()));
+        if apart.len() > avoided.len()
+            && directories.allocator().has_room_for_copy(failed.base(), &apart)
+        {
+            avoided = apart;
+        }
         // Saved before the copy has a name, so that recovery knows which of two files with the same
         // base to use. Also before anything else can fail: until a copy exists, the next open must
         // not rely on the pages of this file.

@@ -17,6 +17,7 @@ use crate::error::{Error, Result};
 use crate::files::segment::{Segment, SegmentList};
 use crate::log::commit_log::Stranded;
 use crate::log::failover::{Extent, MoveReason, fail_over};
+use crate::log::mirrors::{finish_mirrors, start_mirrors};
 use crate::log::salvage::{as_precaution, rewrite};
 use crate::log::tail::Staged;
 use crate::log::{LeftBehind, Log, LogState, Scan, WritePath};
@@ -170,6 +171,7 @@ impl Flusher<'_> {
 
     fn flush_extent(&mut self, extent: Extent<'_>) -> Result<()> {
         let log = self.log;
+        start_mirrors(log, extent.end, extent.staged)?;
         for segment in log.unflushed_segments(extent.end) {
             match self.flush_or_move(&segment, extent) {
                 Ok(()) if segment.end() <= extent.end => segment.close_file(),
@@ -180,6 +182,7 @@ impl Flusher<'_> {
             log.status.check_not(LogState::Poisoned)?;
         }
         log.suspect_tail.store(false, Ordering::Relaxed);
+        finish_mirrors(log, extent.end, extent.staged)?;
         log.ceilings.flush()?;
         log.flushed.publish(extent.end);
         log.acks.note_flushed();

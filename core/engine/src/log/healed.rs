@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::{OldFiles, Removal};
+use crate::directory::OldFiles;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
-use crate::files::segment::name::{is_moving, segment_name};
+use crate::files::segment::name::is_moving;
 use crate::log::Log;
-use crate::log::failed_files::{fill_prefix, has_prefix};
+use crate::log::failed_files::{awaited_files, fill_prefix, remove_awaited};
 use crate::log::prefix::{copy_prefix, read_mapped};
 use crate::log::relocate::{finish_move, link_and_install};
 
@@ -84,10 +84,8 @@ pub(crate) fn switch_to(
 /// Replaces the prefix that a segment lacks by the bytes of `draft` before `end`.
 pub(crate) fn replace_prefix(log: &Log, draft: &Arc<Segment>, end: Position) -> Result<bool> {
     let base = draft.base();
-    let mut awaited = log.directories.registry().directories;
-    awaited.retain(|row| log.saved.has_failed(row.id, base) && has_prefix(log, row.id, base));
+    let awaited = awaited_files(log, base);
     let is_replaced = fill_prefix(log, base, |segment, prefix| {
-        awaited.retain(|row| row.id != segment.directory());
         let mut read = |bytes| read_mapped(&log.directories, draft, bytes);
         copy_prefix(&log.directories, &mut read, segment, prefix, end..end)?;
         if !prefix.is_lost() {
@@ -96,10 +94,7 @@ pub(crate) fn replace_prefix(log: &Log, draft: &Arc<Segment>, end: Position) -> 
         Ok(())
     })?;
     if is_replaced {
-        for row in awaited {
-            let path = row.path.join(segment_name(base));
-            log.directories.drives().remove_later(row.id, &path, Removal::Failed(base));
-        }
+        remove_awaited(log, base, awaited);
     }
     Ok(is_replaced)
 }

@@ -23,6 +23,7 @@
 //! | `prefix.rs` | a copy that lacks what a dead disk has, and its completion |
 //! | `relocate.rs` | moving a finished one |
 //! | `healed.rs` | taking what the healer has found |
+//! | `mirrors/` | the second copy of each segment, with the option `redundancy` |
 //! | `replica/` | what a log needs that is copied to or from other nodes |
 
 mod admission;
@@ -41,6 +42,7 @@ mod flush;
 mod gaps;
 mod healed;
 mod left_behind;
+mod mirrors;
 mod prefix;
 mod read;
 mod read_ahead;
@@ -91,8 +93,13 @@ pub(crate) use examine::{
     Effort, Passage, examine_with, first_store_ms, read_around, read_until_invalid,
 };
 pub(crate) use failed_files::{complete_prefix, use_old_file};
+pub(crate) use failover::directories_beside_mirrors;
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
 pub(crate) use healed::{overwrite, replace_prefix, switch_to};
+pub(crate) use mirrors::{
+    MirrorGuard, Mirrors, OpenMirror, Room, adopt_mirror, copy_to_mirror, create_mirror,
+    discard_mirrors, open_mirrors, review_folders, update_mirrors,
+};
 pub(crate) use prefix::{OldFile, renew_placeholder, write_placeholder};
 pub(crate) use recover::{end_of_written, lacks_only_head};
 pub(crate) use relocate::{BadSectors, Relocation, finish_move, is_spoiled, old_files_of};

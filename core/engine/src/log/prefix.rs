@@ -112,12 +112,38 @@ pub(crate) struct OldFile {
     /// Set if the file has to be read around its bad sectors.
     sectors: Option<Sectors>,
     is_intact: bool,
+    /// The mirror that has the durable records, if no such file can be read.
+    mirror: Option<Arc<Segment>>,
 }
 
 impl OldFile {
     /// Reads the `prefix` that `copy` lacks, so that its fillers stay valid while the old disk
-    /// fails. Returns `None` if no directory has it.
+    /// fails. Returns `None` if no directory has it, and no mirror in `segments` has.
     pub(crate) fn find(
+        directories: &Arc<Directories>,
+        segments: &SegmentList,
+        prefix: &Prefix,
+    ) -> Result<Option<Self>> {
+        let copy = segments.find(prefix.range.start).expect("a prefix has a segment");
+        let found = Self::find_file(directories, copy, prefix);
+        if matches!(&found, Ok(Some(old)) if old.is_intact) || prefix.is_inferred {
+            return found;
+        }
+        for mirror in segments.mirrors_at(copy.base()) {
+            if has_durable_records(directories, &mirror.file, prefix).unwrap_or(false) {
+                let mirror = Some(Arc::clone(&mirror.file));
+                // As after a power failure, the records that were not durable are lost.
+                return Ok(Some(Self { mirror, ..Self::new(None, prefix.unflushed()) }));
+            }
+        }
+        found
+    }
+
+    pub(crate) fn is_mirror(&self) -> bool {
+        self.mirror.is_some()
+    }
+
+    fn find_file(
         directories: &Arc<Directories>,
         copy: &Segment,
         prefix: &Prefix,
@@ -151,7 +177,14 @@ impl OldFile {
 
     fn new(segment: Option<&Arc<Segment>>, torn: Range<Position>) -> Self {
         let segment = segment.cloned();
-        Self { segment, torn, unreadable: Vec::new(), sectors: None, is_intact: false }
+        Self {
+            segment,
+            torn,
+            unreadable: Vec::new(),
+            sectors: None,
+            is_intact: false,
+            mirror: None,
+        }
     }
 
     fn scan(directories: &Directories, segment: &Arc<Segment>, prefix: &Prefix) -> Result<Self> {
@@ -182,7 +215,9 @@ impl OldFile {
 
     /// Returns the bytes that the copy gets at these offsets.
     fn read(&self, directories: &Directories, range: Range<u64>) -> Result<Vec<u8>> {
-        let Some(old) = &self.segment else { return Ok(Vec::new()) };
+        let Some(old) = self.segment.as_ref().or(self.mirror.as_ref()) else {
+            return Ok(Vec::new());
+        };
         let Some(known) = &self.sectors else { return read_mapped(directories, old, range) };
         let mut sectors = known.clone();
         let mut bytes = sectors.read(range.clone())?;
@@ -221,6 +256,19 @@ impl OldFile {
         }
         Ok(())
     }
+}
+
+/// Returns true if `mirror` has all durable records of `prefix`.
+fn has_durable_records(
+    directories: &Directories,
+    mirror: &Arc<Segment>,
+    prefix: &Prefix,
+) -> Result<bool> {
+    let file = Arc::clone(mirror);
+    let read_marker = move || Prefix::read(file.open_privately()?.as_ref(), file.base());
+    let durable = mirror.base()..prefix.durable_end;
+    Ok(directories.drives().call_to_read(mirror.directory(), read_marker)?.is_none()
+        && end_of_records(directories, mirror, durable)? >= prefix.durable_end)
 }
 
 /// Returns the bytes at some offsets of a file.
@@ -292,7 +340,7 @@ fn cuts_padding(read: &mut ReadBytes<'_>, old: &Segment, end: Position) -> Resul
 }
 
 /// Returns the bytes other than zeros that `copy` gets in the range `torn`.
-fn replace_torn(
+pub(super) fn replace_torn(
     directories: &Directories,
     copy: &Arc<Segment>,
     torn: &Range<Position>,

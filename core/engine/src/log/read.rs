@@ -204,6 +204,41 @@ impl LogReader {
     /// of the segment.
     #[inline]
     pub(crate) fn span(&mut self, position: Position, len: u32) -> Result<Span> {
+        match self.read_span(position, len) {
+            Err(error) => self.read_mirror(position, len, error),
+            span => span,
+        }
+    }
+
+    /// Reads from a mirror what has failed with `error`. Later reads stay there.
+    #[cold]
+    fn read_mirror(&mut self, position: Position, len: u32, error: Error) -> Result<Span> {
+        if !matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline | ErrorKind::Corrupt) {
+            return Err(error);
+        }
+        // The mirror has fillers for the rest of a prefix.
+        let prefix = self.snapshot.prefix_at(position);
+        let limit = prefix.map_or(Position::MAX_STORED, |prefix| prefix.durable_end);
+        for mirror in self.snapshot.clone().mirrors_at(position) {
+            let range = position..mirror.end().min(limit);
+            if range.end.since(position) < u64::from(len) {
+                continue;
+            }
+            let Ok(map) = mirror.file.map() else { continue };
+            self.leave_segment();
+            refresh_guard();
+            let segment = Arc::clone(&mirror.file);
+            self.maps.push(Mapped { segment, range, map: Some(PinnedMap::new(map)) });
+            if let Ok(span) = self.read_span(position, len) {
+                return Ok(span);
+            }
+            self.leave_segment();
+        }
+        Err(error)
+    }
+
+    #[inline]
+    fn read_span(&mut self, position: Position, len: u32) -> Result<Span> {
         if !self.is_known_resident(position, len) && !self.find_resident(position, len)? {
             self.load(position, len)?;
         }

@@ -11,7 +11,9 @@ use crate::directory::{Directories, OldFiles, Removal};
 use crate::disk::{HEAD_BYTES, is_device_error};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
-use crate::files::segment::{Segment, SegmentList, SegmentLocation, increment_end, used_bytes};
+use crate::files::segment::{
+    Segment, SegmentList, SegmentLocation, increment_end, is_mirror, used_bytes,
+};
 use crate::log::Log;
 use crate::log::copy::{CopyError, CopyResult, SegmentCopy};
 use crate::log::examine::Examiner;
@@ -227,8 +229,10 @@ impl Relocation {
         } else {
             OldFiles::Delete
         };
-        // A segment whose last move is not complete may have old files anywhere.
-        let only_source = if is_moving(source.path()) { None } else { Some(source.directory()) };
+        // A segment whose last move is not complete may have old files anywhere, and so may one
+        // that is copied from its mirror.
+        let is_second_copy = is_moving(source.path()) || is_mirror(source);
+        let only_source = if is_second_copy { None } else { Some(source.directory()) };
         if let Err(error) = finish_move(log, target, only_source, old_files) {
             log::info!("{} keeps its temporary name for now: {error}", target.path().display());
         }

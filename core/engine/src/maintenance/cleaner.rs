@@ -36,7 +36,7 @@ use crate::disk::lacks_space;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, persist_below, spread_ends};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Segment, is_dated_by_index, last_store_ms};
+use crate::files::segment::{Segment, SegmentList, is_dated_by_index, last_store_ms};
 use crate::log::Purpose;
 use crate::maintenance::cleaner::state::{Progress, Schedule};
 use crate::options::{Options, millis};
@@ -625,6 +625,7 @@ impl Cleaner {
                 len: segment.len_bytes(),
                 allocated: segment.allocated_bytes(),
                 directory: directory_index(directories, segment),
+                mirror: mirror_index(directories, &snapshot, segment),
                 last_store_ms: time_ms,
                 held: segment.is_held(),
             });
@@ -788,4 +789,10 @@ pub(super) fn trim_derived(engine: &Engine) -> Result<()> {
 fn directory_index(directories: &[Directory], segment: &Segment) -> usize {
     let id = segment.directory();
     directories.iter().position(|directory| directory.id == id).unwrap_or(usize::MAX)
+}
+
+/// Likewise for the mirror of `segment`, if it has one.
+fn mirror_index(directories: &[Directory], log: &SegmentList, segment: &Segment) -> Option<usize> {
+    let mirror = log.mirrors_at(segment.base()).iter().find(|one| !log.is_standing_in(one))?;
+    Some(directory_index(directories, &mirror.file))
 }

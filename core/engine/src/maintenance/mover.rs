@@ -14,17 +14,22 @@ use serde::{Deserialize, Serialize};
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
+use crate::directory::check_two_disks;
 use crate::directory::retention::{Directory, Move, MovePlanner};
 use crate::disk::Deadline;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step, sleep};
 use crate::engine::damage::{load_damage, review_damage, save_damage};
+use crate::engine::stand_ins::{reload_mirrors, uses_mirrors};
 use crate::engine::torn::take_back_prefix;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
-use crate::files::segment::{PrefixState, Segment, SegmentList, last_store_ms};
+use crate::files::segment::{PrefixState, Segment, SegmentList, is_mirror, last_store_ms};
 use crate::log::{BadSectors, CopyError, Relocation, finish_move, old_files_of};
-use crate::options::{Role, millis};
+use crate::maintenance::redundancy::{
+    Layout, Progress, Rebuild, RedundancyReport, report_redundancy,
+};
+use crate::options::{Redundancy, Role, millis};
 
 /// The fewest bytes that one step copies, however low the rate is.
 const MIN_STEP_BYTES: u64 = 4096;
@@ -95,6 +100,7 @@ struct Work {
     failure: Option<Error>,
     /// The end of a segment whose acknowledgement a drain waits for, and until when.
     awaited: Option<(Position, Deadline)>,
+    rebuild: Rebuild,
 }
 
 /// How far the log reached before a plan. The plan need not have considered later segments.
@@ -130,6 +136,7 @@ struct Schedule {
     failure: Option<Error>,
     /// Why nothing moves although something should.
     blocked: Option<Error>,
+    rebuild: Progress,
 }
 
 impl Mover {
@@ -173,6 +180,26 @@ impl Mover {
         }
     }
 
+    /// Returns true if nothing is being copied.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.report().remaining_segments == 0 && !self.schedule.lock().rebuild.is_busy
+    }
+
+    /// Returns how the store is protected against the loss of a disk.
+    #[must_use]
+    pub fn report_redundancy(&self) -> RedundancyReport {
+        let engine = &self.engine;
+        if engine.options.read_only
+            && let Err(error) = reload_mirrors(engine)
+        {
+            log::debug!("cannot list the mirrors again: {error}");
+        }
+        let layout = Layout::of(engine);
+        let is_moving = self.report().remaining_segments > 0;
+        report_redundancy(engine, &layout, &mut self.schedule.lock().rebuild, is_moving)
+    }
+
     /// Checks that the other directories have room for all segments of `directory`. If they have
     /// not, draining it would make retention delete segments early.
     ///
@@ -190,6 +217,9 @@ impl Mover {
             }
             let text = "no other directory can take segments: add one first";
             return Err(Error::new(ErrorKind::Full, text).at(&directory.path));
+        }
+        if self.engine.policy().redundancy != Redundancy::None {
+            check_two_disks(&self.engine.directories, Some(directory.id))?;
         }
         let snapshot = self.engine.log.snapshot();
         let moves = self.planner(directories, snapshot.segments()).by_roles(Position::ZERO);
@@ -226,7 +256,8 @@ impl Mover {
     /// The failure of a move, if the disks are still uneven.
     pub fn is_rebalanced(&self) -> Result<bool> {
         let schedule = self.schedule.lock();
-        if schedule.is_outdated || schedule.current.is_some() || !schedule.rebalancing.is_empty() {
+        let is_moving = schedule.current.is_some() || !schedule.rebalancing.is_empty();
+        if schedule.is_outdated || is_moving || schedule.rebuild.is_busy {
             return Ok(false);
         }
         let failure = schedule.failure.as_ref().map(Error::duplicate);
@@ -265,12 +296,13 @@ impl Mover {
     /// before its role changed.
     fn stays_empty(&self, id: u64) -> bool {
         let log = &self.engine.log;
-        if count_in(&log.snapshot(), id) > 0 {
+        let is_used = || count_in(&log.snapshot(), id) > 0 || log.snapshot().has_mirror_in(id);
+        if is_used() {
             return false;
         }
         log.wait_for_running_flush();
         log.wait_for_appends();
-        count_in(&log.snapshot(), id) == 0
+        !is_used()
     }
 
     /// Lets moves progress for a moment. Without background threads, this runs the step.
@@ -283,7 +315,7 @@ impl Mover {
         let pause_ms = time_ms.saturating_sub(self.engine.clock.now_ms()).max(0);
         let pause = Duration::from_millis(pause_ms.unsigned_abs());
         // A longer pause without moves means that the caller has its outcome.
-        if pause <= POLL_INTERVAL || self.report().remaining_segments > 0 {
+        if pause <= POLL_INTERVAL || !self.is_idle() {
             sleep(pause);
         }
     }
@@ -299,7 +331,9 @@ impl Mover {
     /// Waits for a running step, and discards its copy. Requires: the engine is closed.
     pub fn close(&self) {
         assert!(self.engine.is_closed(), "only a closed store begins no further move");
-        self.work.lock().relocation = None;
+        let work = &mut *self.work.lock();
+        work.relocation = None;
+        work.rebuild = Rebuild::default();
     }
 
     fn step(&self, now_ms: i64) -> Next {
@@ -308,10 +342,21 @@ impl Mover {
             return Next::Idle;
         }
         let before = LogExtent::of(&self.engine);
+        let rate = self.engine.policy().move_rate;
+        // A flush of the log may have to wait for the bytes of a step.
+        let most = self.engine.disk.limits().step_bytes;
+        let step_bytes = if rate == 0 { most } else { most.min(rate / 10) }.max(MIN_STEP_BYTES);
         self.plan_if_due(work, now_ms);
+        if uses_mirrors(&self.engine) {
+            let copied = work.rebuild.step(&self.engine, step_bytes);
+            work.rebuild.publish(&self.engine, &mut self.schedule.lock().rebuild);
+            if let Some(bytes) = copied {
+                return pause_after(now_ms, bytes, rate);
+            }
+        }
         let has_planned_moves = !self.schedule.lock().required.is_empty();
         if work.relocation.is_none() && !self.begin_move(work) {
-            if has_planned_moves {
+            if has_planned_moves || work.rebuild.is_busy() {
                 // They were out of date. The next plan may have other targets.
                 return Next::Soon;
             }
@@ -323,11 +368,7 @@ impl Mover {
             self.note_blocked(outlook.err());
             return Next::At(now_ms.saturating_add_unsigned(pause_ms));
         }
-        let rate = self.engine.policy().move_rate;
-        // A flush of the log may have to wait for the bytes of a step.
-        let most = self.engine.disk.limits().step_bytes;
-        let step_bytes = if rate == 0 { most } else { most.min(rate / 10) };
-        let written = self.continue_move(work, step_bytes.max(MIN_STEP_BYTES));
+        let written = self.continue_move(work, step_bytes);
         let mut schedule = self.schedule.lock();
         if let Some(relocation) = &work.relocation {
             schedule.copied_bytes = relocation.copied_bytes();
@@ -341,27 +382,29 @@ impl Mover {
         if work.relocation.as_ref().is_some_and(Relocation::needs_pause) {
             return Next::At(self.engine.clock.now_ms().saturating_add_unsigned(SECTOR_PAUSE_MS));
         }
-        if rate == 0 || written == 0 {
-            return Next::Again;
-        }
-        Next::At(now_ms.saturating_add_unsigned((written * 1000).div_ceil(rate)))
+        pause_after(now_ms, written, rate)
     }
 
     /// Replaces the moves that the roles demand.
     fn plan_if_due(&self, work: &mut Work, now_ms: i64) {
         let mut schedule = self.schedule.lock();
         let is_outdated = std::mem::take(&mut schedule.is_outdated);
-        let is_idle = schedule.required.is_empty();
+        let is_idle = schedule.required.is_empty() && !work.rebuild.is_copying();
+        // Callers must not take the time of the plan for the end of the work.
+        schedule.rebuild.is_busy |= is_outdated && uses_mirrors(&self.engine);
         drop(schedule);
         // The difference is absolute, so that a clock that was set back delays nothing.
         let is_due = is_idle || now_ms.abs_diff(work.planned_ms) >= RETRY_MS;
-        if !is_outdated && (work.relocation.is_some() || !is_due) {
+        // A long move must not delay the mirror of the active segment.
+        let must_wait = work.relocation.is_some() && !uses_mirrors(&self.engine);
+        if !is_outdated && (must_wait || !is_due || is_idle && work.relocation.is_some()) {
             return;
         }
         if is_outdated {
             work.awaited = None;
         }
-        if is_outdated || now_ms.abs_diff(work.retried_ms) >= RETRY_MS {
+        let retries = is_outdated || now_ms.abs_diff(work.retried_ms) >= RETRY_MS;
+        if retries {
             work.retried_ms = now_ms;
             work.failed_segments.clear();
             work.failed_targets.clear();
@@ -369,12 +412,36 @@ impl Mover {
             self.finish_moves();
         }
         work.planned_ms = now_ms;
-        let mut moves = self.required_moves(work, now_ms);
+        let mut moves = Vec::new();
+        if uses_mirrors(&self.engine) {
+            work.rebuild.plan(&self.engine, retries);
+            moves = self.moves_of_stand_ins(work);
+        }
+        moves.extend(self.required_moves(work, now_ms));
         let mut schedule = self.schedule.lock();
         if let Some(current) = &schedule.current {
             moves.retain(|planned| planned.base != current.base);
         }
         schedule.required = moves.into();
+    }
+
+    /// Returns the moves that give a file to the segments that are only in their mirrors.
+    fn moves_of_stand_ins(&self, work: &mut Work) -> Vec<Move> {
+        let snapshot = self.engine.log.snapshot();
+        let mut segments = self.finished(&snapshot).to_vec();
+        segments.retain(|one| is_mirror(one) && !work.failed_segments.contains(&one.base()));
+        if work.rebuild.awaited(&self.engine).is_some() {
+            return Vec::new();
+        }
+        let mut directories = self.engine.directories.all();
+        for failed in directories.iter_mut().filter(|row| work.failed_targets.contains(&row.id)) {
+            failed.role = Role::Retiring;
+        }
+        let moves = self.planner(directories, &segments).evacuate();
+        if moves.len() < segments.len() {
+            work.rebuild.note_no_room();
+        }
+        moves
     }
 
     fn required_moves(&self, work: &mut Work, now_ms: i64) -> Vec<Move> {
@@ -453,6 +520,7 @@ impl Mover {
             .iter()
             .map(|segment| (segment.base(), segment.directory(), segment.allocated_bytes()));
         MovePlanner::new(directories, places, self.engine.directories.segment_len())
+            .apart_from(Layout::of(&self.engine).devices_of_mirrors())
     }
 
     /// Takes the next move that is still possible from the schedule, and creates the file of its
@@ -525,12 +593,10 @@ impl Mover {
         let directories = self.engine.directories.registry().directories;
         let from = directories.iter().find(|directory| directory.path == planned.from)?;
         let to = directories.iter().find(|directory| directory.path == planned.to)?;
-        if matches!(from.role, Role::ReadOnly | Role::Retiring) || !to.is_writer() {
-            return None;
-        }
         let snapshot = self.engine.log.snapshot();
         let segment = snapshot.find(planned.base)?;
-        if segment.directory() != from.id {
+        let stays = matches!(from.role, Role::ReadOnly | Role::Retiring) && !is_mirror(segment);
+        if stays || !to.is_writer() || segment.directory() != from.id {
             return None;
         }
         Some((Arc::clone(segment), to.clone()))
@@ -654,7 +720,9 @@ impl Mover {
             let oldest = snapshot.segments().iter().find(|one| one.directory() == directory.id)?;
             Some((directory, oldest))
         });
-        let Some((directory, oldest)) = remaining else { return Ok(false) };
+        let Some((directory, oldest)) = remaining else {
+            return self.check_mirrors_can_leave(&directories);
+        };
         // An append that began before the role changed has added it.
         if before.last_base < Some(oldest.base()) {
             return Ok(true);
@@ -666,6 +734,20 @@ impl Mover {
         }
         self.check_acknowledged_in_time(work, oldest)?;
         Ok(true)
+    }
+
+    /// Like [`Mover::may_drain_soon`], once only mirrors are left in draining directories.
+    fn check_mirrors_can_leave(&self, directories: &[Directory]) -> Result<bool> {
+        let snapshot = self.engine.log.snapshot();
+        let mut draining = directories.iter().filter(|directory| directory.role == Role::Draining);
+        let Some(directory) = draining.find(|one| snapshot.has_mirror_in(one.id)) else {
+            return Ok(false);
+        };
+        if let Some(error) = &self.schedule.lock().rebuild.blocked {
+            return Err(error.duplicate());
+        }
+        let text = "the directory has mirrors of segments that are offline or damaged";
+        Err(Error::new(ErrorKind::Offline, text).at(&directory.path))
     }
 
     /// Fails once the acknowledgement of `segment` is overdue. It does not wait, because a stalled
@@ -729,6 +811,14 @@ impl Work {
 /// Returns the number of segments in the directory `id`.
 fn count_in(snapshot: &SegmentList, id: u64) -> usize {
     snapshot.segments().iter().filter(|segment| segment.directory() == id).count()
+}
+
+/// Returns when the step that has copied `bytes` is next due, at this `rate` in bytes per second.
+fn pause_after(now_ms: i64, bytes: u64, rate: u64) -> Next {
+    if rate == 0 || bytes == 0 {
+        return Next::Again;
+    }
+    Next::At(now_ms.saturating_add_unsigned((bytes * 1000).div_ceil(rate)))
 }
 
 fn bytes_in(snapshot: &SegmentList, id: u64) -> u64 {

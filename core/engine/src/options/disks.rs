@@ -99,6 +99,35 @@ choices!(
     Rocketmq = "rocketmq", FreeSpace = "free-space", Hash = "hash",
 );
 
+/// How a store protects its messages against the loss of a disk.
+///
+/// ```
+/// use spanlog::config::Redundancy;
+/// assert_eq!("mirror".parse::<Redundancy>()?, Redundancy::Mirror);
+/// # Ok::<(), spanlog::Error>(())
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Redundancy {
+    /// Each message is on one disk.
+    #[default]
+    None,
+    /// Each durable message is on two disks, which takes twice the space.
+    Mirror,
+}
+
+choices!(Redundancy, "redundancy": None = "none", Mirror = "mirror");
+
+impl Redundancy {
+    /// Returns the number of files that a new segment has.
+    pub(crate) fn copies(self) -> u64 {
+        match self {
+            Self::None => 1,
+            Self::Mirror => 2,
+        }
+    }
+}
+
 /// The three thresholds of a disk or a capacity, each as a ratio of used space or as free bytes.
 ///
 /// Usage is *above* a threshold if it is strictly greater: a disk that is exactly 90% full is not

@@ -22,7 +22,7 @@ pub mod value;
 
 pub use compression::Compression;
 pub use directory::DirectoryOptions;
-pub use disks::{Placement, Quantifier, Role, Thresholds, check_range};
+pub use disks::{Placement, Quantifier, Redundancy, Role, Thresholds, check_range};
 pub use durability::{Durability, OnDamage, millis};
 pub use given::{Given, Origin, Setting};
 pub(crate) use given::{option_of_key, split_parts};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::value::MAX_DELAY_LEVELS;
 use super::{
     Compression, DeleteHours, DirectoryOptions, Durability, OnDamage, Placement, Quantifier,
-    Thresholds, check_range, millis,
+    Redundancy, Thresholds, check_range, millis,
 };
 use crate::error::{Error, ErrorKind, Result};
 
@@ -34,6 +34,10 @@ macro_rules! store_options {
     /// How the directory of each new segment is chosen: `rocketmq` (round-robin), `free-space` (in
     /// proportion to free space) or `hash` (rendezvous hashing).
     placement: Placement = "rocketmq";
+    /// How messages are protected against the loss of a disk: `none`, or `mirror` (each durable
+    /// message is on two file systems, which takes twice the space). Existing segments follow a
+    /// change in the background.
+    redundancy: Redundancy = "none";
     /// Length of the segment files of a new store; an existing store keeps its length. 0 selects
     /// it by the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB, which disks of 32 GiB
     /// and more get. It selects at most a sixteenth of the `capacity`.
@@ -82,8 +86,8 @@ macro_rules! store_options {
     id_window: Duration = "10m" from "1s" to "365d";
     /// Age at which a segment moves to a directory with the role `cold`, if there is one.
     cold_after: Duration = "24h";
-    /// Maximum number of bytes per second that are copied to move segments between directories; 0
-    /// selects no limit.
+    /// Maximum number of bytes per second that are copied to move segments between directories, or
+    /// to rebuild their redundancy; 0 selects no limit.
     move_rate: u64 = "100MiB";
     /// Time in which the store reads its whole log from the disks once, to find damage and to
     /// repair the indexes; 0 or `unlimited` turns that off.

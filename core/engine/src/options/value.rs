@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{Compression, DeleteHours, Durability, OnDamage, Placement, Quantifier, Thresholds};
+use super::{
+    Compression, DeleteHours, Durability, OnDamage, Placement, Quantifier, Redundancy, Thresholds,
+};
 use crate::options::quantity::{
     format_duration, format_size_bytes, parse_duration, parse_size_bytes,
 };
@@ -164,6 +166,7 @@ values! {
     Vec<Duration>: OptionKind::Text("1 to 64 durations separated by spaces"), delay_levels,
         delay_levels_text;
     Placement: OptionKind::Choice(Self::NAMES), parsed, Self::to_string;
+    Redundancy: OptionKind::Choice(Self::NAMES), parsed, Self::to_string;
     Compression: OptionKind::Choice(Self::NAMES), parsed, Self::to_string;
     Quantifier: OptionKind::Choice(Self::NAMES), parsed, Self::to_string;
     OnDamage: OptionKind::Choice(Self::NAMES), parsed, Self::to_string;

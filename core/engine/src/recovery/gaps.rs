@@ -15,7 +15,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, Segment};
 use crate::log::{MIN_FILLER_BYTES, salvage, write_placeholder};
 use crate::record::PADDING_BYTES;
-use crate::recovery::survey::{Gaps, Survey, awaits_files};
+use crate::recovery::survey::{Gaps, Survey, awaits_files, void_mirrors};
 
 /// The id of no directory, for a prefix that only other nodes have.
 const NO_DIRECTORY: u64 = i32::MAX as u64 - 1;
@@ -84,6 +84,7 @@ pub(super) fn end_at_unknown_gap(survey: &Survey) -> Result<bool> {
     }
     log::warn!("the end of the log is missing: it is copied again from position {end} on");
     let disk = survey.disk.as_ref();
+    void_mirrors(survey, end)?;
     salvage(disk, &survey.snapshot, end, &survey.saved_dir())?;
     disk.replace(&survey.abort_path(), b"")?;
     for later in survey.snapshot.segments().iter().rev().take_while(|one| base <= one.base()) {

@@ -14,6 +14,7 @@ mod gaps;
 mod kept;
 mod keys;
 mod log_end;
+mod mirrors;
 mod new_root;
 mod offsets;
 mod open;

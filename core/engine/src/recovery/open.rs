@@ -13,6 +13,7 @@ use super::broker::adopt_queues;
 use super::gaps::{allow_gaps, end_at_unknown_gap, index_until_gap, settle_end};
 use super::kept::KeptDamage;
 use super::log_end::end_for_reader;
+use super::mirrors::complete_from_mirrors;
 use super::new_root::restore_checkpoint;
 use super::offsets::former_starts;
 use super::renewal::renew_unfinished;
@@ -24,8 +25,8 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
 use crate::directory::{
-    Directories, Fault, OldFiles, Registry, Removal, SavedWatermarks, apply_cuts, check_present,
-    cut_missing, read_registry, with_reserve, write_registry,
+    Directories, Fault, FoundMirrors, OldFiles, Registry, Removal, SavedWatermarks, apply_cuts,
+    check_present, check_two_disks, cut_missing, read_registry, with_reserve, write_registry,
 };
 use crate::disk::slots::Slots;
 use crate::disk::{
@@ -39,6 +40,7 @@ use crate::engine::changes::Unlogged;
 use crate::engine::damage::note_damage;
 use crate::engine::deletions::{check_none_forgotten, read_deletions, recover_deletions};
 use crate::engine::expirations::load_expirations;
+use crate::engine::stand_ins::review_directories;
 use crate::engine::torn::{forget_truncated, give_up_torn};
 use crate::engine::{Engine, Notifiers};
 use crate::error::{Error, ErrorKind, Result};
@@ -54,9 +56,9 @@ use crate::index::key_index::KeyIndex;
 use crate::index::missing::Losses;
 use crate::log::{
     DamageCause, DamagedRange, Log, LogState, Recovered, Status, Stuck, WatermarksFile, WritePath,
-    decode_damage, resize, salvage, truncate_where_possible,
+    decode_damage, open_mirrors, resize, salvage, truncate_where_possible,
 };
-use crate::options::{Durability, OnDamage, Options};
+use crate::options::{Durability, OnDamage, Options, Redundancy};
 use crate::read::retry_reading;
 use crate::record::{COPY_BYTES, Encoding, PADDING_BYTES, UniqueIds};
 use crate::recovery::bridge::Bridge;
@@ -333,6 +335,10 @@ impl Survey {
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;
         }
+        while complete_from_mirrors(&survey)? {
+            drop(survey);
+            survey = Self::new(disk, clock, root, options)?;
+        }
         if renew_unfinished(&survey) {
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;
@@ -394,6 +400,11 @@ impl Survey {
         is_whole: &mut bool,
         load: &dyn Fn(&Arc<Engine>) -> Result<T>,
     ) -> Result<Opened<T>> {
+        let is_first_use = self.mirrors.as_ref().is_some_and(|found| found.validity.number == 0);
+        if is_first_use && self.options.redundancy != Redundancy::None && !self.options.read_only {
+            check_two_disks(&self.directories, None)?;
+        }
+
         // Replay the log into the queues, from the offset table if that is valid.
         let is_table_derived = adopt_queues(&mut self)?;
         let had_backfill = self.offset_table.as_ref().is_some_and(|table| table.backfill.is_some());
@@ -534,12 +545,18 @@ impl Survey {
             losses.former_starts = former_starts(&self, start..expected, &report.offline)?;
         }
         let table = self.offset_table.take().filter(|_| is_restored && !is_table_derived);
+        // A new root only knows that the log was durable up to where it has continued.
+        let durable = if self.watermarks.is_some() { self.flushed() } else { flushed };
+        let mirrors = self.mirrors.take();
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints, losses));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
         engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));
         engine.log.damage.witness.get_or_init(|| Arc::<Engine>::downgrade(&engine));
         open_ceilings(&engine, table.as_ref())?;
         drop(table);
+        if let Some(found) = mirrors {
+            continue_mirrors(&engine, found, durable)?;
+        }
         prepare(&engine, stuck, unflushed_from)?;
         if !had_backfill {
             begin_backfill(&engine);
@@ -794,6 +811,17 @@ impl Survey {
         self.queues.set_start(start);
         Ok(())
     }
+}
+
+/// Makes the mirrors agree with the log, which was known to be `durable` up to a position.
+fn continue_mirrors(engine: &Engine, found: FoundMirrors, durable: Position) -> Result<()> {
+    engine.log.mirrors.set_used();
+    if !engine.options.read_only {
+        engine.directories.probe();
+        open_mirrors(&engine.log, found, durable);
+        review_directories(engine, &engine.directories.begin_change()?);
+    }
+    Ok(())
 }
 
 /// Measures the disks, makes sure that the log can continue, and flushes records that may not be

@@ -19,7 +19,11 @@ use crate::recovery::survey::Survey;
 pub(super) fn complete_prefixes(survey: &Survey, save: &SaveRegistry<'_>) -> bool {
     let mut is_changed = false;
     let prefixes = survey.snapshot.prefixes().iter();
-    for prefix in prefixes.filter(|prefix| prefix.is_readable() || prefix.may_lack_file()) {
+    let has_mirror = |prefix: &Prefix| {
+        !prefix.is_lost() && !survey.snapshot.mirrors_at(prefix.range.start).is_empty()
+    };
+    for prefix in prefixes.filter(|one| one.is_readable() || one.may_lack_file() || has_mirror(one))
+    {
         let outcome = match complete(survey, prefix, save) {
             Ok(Some(OldFile { segment: Some(old), .. })) if old.is_writable() => {
                 is_changed = true;
@@ -37,7 +41,9 @@ pub(super) fn complete_prefixes(survey: &Survey, save: &SaveRegistry<'_>) -> boo
 /// Copies one prefix unless it has a bad sector, and returns its old file.
 fn complete(survey: &Survey, prefix: &Prefix, save: &SaveRegistry<'_>) -> Result<Option<OldFile>> {
     let copy = survey.snapshot.find(prefix.range.start).expect("a prefix has a segment");
-    let Some(old) = OldFile::find(&survey.directories, copy, prefix)? else { return Ok(None) };
+    let Some(old) = OldFile::find(&survey.directories, &survey.snapshot, prefix)? else {
+        return Ok(None);
+    };
     let torn = old.torn.start.get()..old.torn.end.get();
     if !torn.is_empty() && !survey.directories.registry().torn.contains(&torn) {
         save(&|registry| registry.torn.push(torn.clone()))?;
@@ -45,6 +51,12 @@ fn complete(survey: &Survey, prefix: &Prefix, save: &SaveRegistry<'_>) -> Result
     }
     if !old.unreadable.is_empty() {
         return Ok(None);
+    }
+    // They have fillers where the old file may have records.
+    if !old.is_mirror() && old.torn != prefix.unflushed() && !prefix.unflushed().is_empty() {
+        for mirror in survey.snapshot.mirrors_at(copy.base()) {
+            survey.directories.drives().remove_path(mirror.file.directory(), mirror.file.path())?;
+        }
     }
     old.complete(&survey.directories, copy, prefix)?;
     Ok(Some(old))

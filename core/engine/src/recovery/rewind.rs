@@ -7,7 +7,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::Bounds;
 use crate::log::{Scan, salvage, truncate_log};
-use crate::recovery::survey::Survey;
+use crate::recovery::survey::{Survey, void_mirrors};
 
 /// A change that is made before the store is recovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +39,7 @@ impl Survey {
         self.check_boundary(end)?;
         self.check_end(end)?;
         self.directories.persist()?;
+        void_mirrors(&self, end)?;
         let disk = &*self.disk.clone();
         let directories = self.directories.clone();
         if let Some((records, path)) = salvage(disk, &self.snapshot, end, &self.saved_dir())? {

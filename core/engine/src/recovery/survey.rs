@@ -1,5 +1,6 @@
 //! What is on disk before a store is opened or verified: its files, and its saved state.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -8,10 +9,10 @@ use std::sync::{Arc, OnceLock};
 use crate::base::offsets::Position;
 use crate::directory::Registry;
 use crate::directory::{
-    Directories, Inventory, SavedWatermarks, claim_links, create_root, default_directory,
-    drop_applied_cuts, drop_outdated_cuts, holds_segments, is_lost, manifest_watermarks,
-    read_registry, refuse_dledger_root, refuse_segment_directory, set_manifest_start, split_lists,
-    with_reserve, write_registry,
+    Directories, FoundMirrors, Inventory, SavedWatermarks, claim_links, create_root,
+    default_directory, drop_applied_cuts, drop_outdated_cuts, holds_segments, is_lost,
+    manifest_watermarks, read_registry, refuse_dledger_root, refuse_segment_directory,
+    set_manifest_start, split_lists, with_reserve, write_registry,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -89,6 +90,8 @@ pub struct Survey {
     pub(super) gaps: Gaps,
     /// Ranges that were abandoned with their directories.
     pub(crate) lost: Vec<Range<u64>>,
+    /// The mirrors, if the store has ever had any. The valid ones are in `snapshot`.
+    pub(super) mirrors: Option<FoundMirrors>,
     /// The process that made the survey.
     process: u32,
     /// Caches [`Survey::records_end`].
@@ -229,6 +232,66 @@ pub(super) fn is_new_root(survey: &Survey) -> bool {
     survey.options.adopt && survey.watermarks.is_none()
 }
 
+/// RocketMQ's recovery may truncate this many segments (`commitLogRecoverMaxNum`).
+const BROKER_SEGMENTS: u64 = 10;
+
+/// Adds the valid mirrors to a survey whose log begins at `start`. They stand in for the segments
+/// without a file.
+fn add_mirrors(survey: &mut Survey, start: Position) {
+    let flushed = survey.flushed();
+    let Some(found) = &mut survey.mirrors else { return };
+    let registry = survey.directories.registry();
+    let len = registry.segment_len;
+    let last = survey.offset_table.as_ref().and_then(|table| table.last);
+    if last.is_some_and(|(_, store_ms)| store_ms < survey.rocketmq.log_time_ms) {
+        // A broker has continued the log, and knows no mirrors.
+        found.validity.void_all(Position::new(flushed.get().saturating_sub(BROKER_SEGMENTS * len)));
+    }
+    let mut mirrors = found.valid(&survey.directories, flushed);
+    mirrors.retain(|mirror| start < mirror.file.end());
+    mirrors.sort_by_key(|mirror| Reverse(mirror.file.base()));
+    let is_partial = registry.directories.iter().any(|row| row.is_missing());
+    let segments = &mut survey.inventory.segments;
+    let count = segments.len();
+    for mirror in &mirrors {
+        let file = &mirror.file;
+        let Err(at) = segments.binary_search_by_key(&file.base(), |found| found.base) else {
+            continue;
+        };
+        // A writer gives a partial mirror the name of its segment instead.
+        let is_usable = mirror.is_complete() || survey.options.read_only && is_partial;
+        // A broker deletes the first segments. Their mirrors must not leave a gap.
+        let is_joined = at > 0 || segments.first().is_none_or(|first| first.base == file.end());
+        if is_usable
+            && (is_joined || is_partial)
+            && survey.acknowledged.is_none_or(|end| file.end() <= end)
+            && !registry.is_given_up(file.base())
+            && survey.inventory.faults.iter().all(|fault| fault.found.base != file.base())
+        {
+            segments.insert(at, file.location());
+        }
+    }
+    if segments.len() > count {
+        survey.inventory.find_gaps_except(&survey.lost);
+        survey.snapshot = survey.directories.segments(&survey.inventory);
+    }
+    survey.snapshot.add_mirrors(mirrors);
+}
+
+/// Voids the mirrors that have positions from `end` on, durably, before the log is truncated there.
+///
+/// # Errors
+/// `Offline` if one of them stands in for its segment.
+pub(super) fn void_mirrors(survey: &Survey, end: Position) -> Result<()> {
+    let Some(found) = &survey.mirrors else { return Ok(()) };
+    let later = survey.snapshot.mirrors_in(&(end..Position::MAX_STORED));
+    if let Some(mirror) = later.iter().find(|mirror| survey.snapshot.is_standing_in(mirror)) {
+        let text = "cannot truncate the log while a mirror stands in for its segment";
+        return Err(Error::new(ErrorKind::Offline, text).at(mirror.file.path()));
+    }
+    found.save_void(&survey.directories, end)
+}
+
 /// Returns a scan of the log that begins at `from`, and uses all disks at once.
 #[must_use]
 pub fn scan_from(survey: &Survey, from: Position) -> Scan {
@@ -363,6 +426,7 @@ impl Survey {
             partial: false,
             gaps: Gaps::Refused,
             lost: registry.lost,
+            mirrors: FoundMirrors::find(&directories)?,
             process: process_number(),
             records_end: OnceLock::new(),
             disk: Arc::clone(disk),
@@ -373,6 +437,7 @@ impl Survey {
             inventory,
         };
         survey.settle_disputed_files(&registered)?;
+        add_mirrors(&mut survey, known.map_or(Position::ZERO, |known| known.start));
         survey.partial = awaits_files(&survey) || options.allow_offline && survey.lacks_segments();
         Ok(survey)
     }

@@ -5,9 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::config::{DirectoryOptions, Redundancy};
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::OsDisk;
+use spanlog::report::Protection;
 use spanlog::{
     Cursor, CursorOptions, Message, Options, Queue, QueueOffset, QueueOptions, ReadLimits, Store,
 };
@@ -127,6 +129,71 @@ fn the_active_disk_may_die_together_with_the_program() {
         disks.iter().find(|disk| active.starts_with(disk.dir())).unwrap().shut_down().unwrap();
         disk.fail_from(1);
     }
+}
+
+/// Every other disk dies together with the program.
+#[test]
+fn with_mirrors_every_disk_is_destroyed_and_replaced_in_turn() {
+    let top = tempfile::tempdir().unwrap();
+    let Some(mut disks) = mounted("twelve disks", twelve_disks(top.path())) else { return };
+    let options = Options::new().segment_size(1 << 20).redundancy(Redundancy::Mirror).move_rate(0);
+    let options = disks.iter().map(|disk| disk.dir().join("log")).fold(options, Options::directory);
+    let root = top.path().join("root");
+    Store::open(&root, options).unwrap().close().unwrap();
+    let open = || {
+        let disk = Arc::new(FaultDisk::new(Arc::new(OsDisk::default())));
+        let options = Options::new().background(false);
+        (Store::open_on(disk.clone(), fixed_clock(), &root, options).unwrap(), disk)
+    };
+    let ordered = || CursorOptions::new().ordered(true);
+    let (mut store, mut calls) = open();
+    let mut appended = 0;
+    let mut finished = 0;
+    for number in 0..disks.len() {
+        append_round(&store, &mut appended);
+        store.set_state("appended", Some(&appended.to_be_bytes())).unwrap();
+        store.flush().unwrap();
+        assert_eq!(store.inspect().unwrap().redundancy.protection, Protection::Protected);
+        // The active disk, unless that is a new one.
+        let active = store.segments().unwrap().pop().unwrap().path;
+        let old = &disks[..disks.len() - number];
+        let dead =
+            disks.remove(old.iter().position(|one| active.starts_with(one.dir())).unwrap_or(0));
+        dead.shut_down().unwrap();
+        if number % 2 == 1 {
+            calls.fail_from(1);
+            drop(store);
+            (store, calls) = open();
+        }
+        assert_eq!(store.state("appended").unwrap().unwrap(), appended.to_be_bytes());
+        append_round(&store, &mut appended);
+        let cursor = store.cursor("t", "workers", ordered()).unwrap();
+        while finished < appended {
+            let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+            assert!(!delivery.is_empty(), "job {finished} is missing");
+            for job in delivery.iter() {
+                assert_eq!(*job.decode_verified().unwrap().body().unwrap(), body(finished));
+                cursor.ack(job.lease()).unwrap();
+                finished += 1;
+            }
+        }
+        cursor.close().unwrap();
+
+        let new = Mount::image(&top.path().join(format!("new{number}")), Kind::Ext4, 100 << 20);
+        disks.push(new.unwrap());
+        store.add_directory(&DirectoryOptions::new(disks[11].dir().join("log"))).unwrap();
+        store.remove_directory(dead.dir().join("log")).unwrap();
+        store.rebalance().unwrap();
+        assert_eq!(store.losses().unwrap(), []);
+    }
+    let mut next = 0;
+    while next < appended {
+        for stored in &store.read("t", 0, QueueOffset::new(next), ReadLimits::new()).unwrap() {
+            assert_eq!(*stored.decode_verified().unwrap().body().unwrap(), body(next));
+            next += 1;
+        }
+    }
+    store.close().unwrap();
 }
 
 #[test]

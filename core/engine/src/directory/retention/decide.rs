@@ -270,6 +270,9 @@ impl Round<'_> {
     /// Counts the space of a deleted segment as free, unless a reader still uses it or its
     /// directory is offline. It leaves the capacity in any case.
     fn count_as_free(&mut self, segment: &SegmentInfo) {
+        if let Some(directory) = segment.mirror {
+            self.count_as_free(&SegmentInfo { directory, mirror: None, held: false, ..*segment });
+        }
         for used in self.directories.iter_mut().filter_map(|row| row.capacity.as_mut()) {
             used.used_bytes = used.used_bytes.saturating_sub(segment.allocated);
         }

@@ -20,6 +20,7 @@ fn aged(hours: &[i64]) -> Vec<SegmentInfo> {
         len: LEN,
         allocated: LEN,
         directory: 0,
+        mirror: None,
         last_store_ms: Some(NOW_MS - hours * HOUR_MS),
         held: false,
     };

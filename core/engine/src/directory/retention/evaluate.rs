@@ -2,11 +2,13 @@
 //! needed, and whether appends are refused. A single function decides all three, so the results are
 //! consistent.
 
+use std::collections::BTreeSet;
+
 use super::capacity::Capacity;
 use super::directory::Directory;
 use super::usage::{Pressure, Usage};
 use crate::error::{Error, ErrorKind};
-use crate::options::{Options, Quantifier, Role, Thresholds};
+use crate::options::{Options, Quantifier, Redundancy, Role, Thresholds};
 
 /// The result of [`evaluate`].
 #[derive(Debug)]
@@ -61,6 +63,17 @@ fn above(level: Pressure) -> impl Fn(&&Directory) -> bool {
     move |row| row.pressure >= level
 }
 
+/// Returns true if `level` is in effect on enough of the `writers`. A mirror needs a second disk, so
+/// the room on the last one does not count, unless the store has no other.
+fn lacks_room(on: Quantifier, writers: &[&Directory], level: Pressure, options: &Options) -> bool {
+    let disks_below = |level: Option<Pressure>| {
+        let below = writers.iter().filter(|row| level.is_none_or(|level| row.pressure < level));
+        below.map(|row| row.device).collect::<BTreeSet<_>>().len()
+    };
+    let needs_two = options.redundancy != Redundancy::None && disks_below(None) > 1;
+    on.holds(writers, above(level)) || needs_two && disks_below(Some(level)) < 2
+}
+
 /// Evaluates the state of all directories.
 ///
 /// * A directory can receive new segments if its role allows it, it is online, and its disk is
@@ -98,9 +111,10 @@ pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     if writable.iter().any(|&at| rows[at].role != Role::Cold) {
         writable.retain(|&at| rows[at].role != Role::Cold);
     }
-    let is_full = options.refuse_on.holds(&writers, above(Pressure::Refuse));
+    let is_full = lacks_room(options.refuse_on, &writers, Pressure::Refuse, options);
     let is_root_full = rows.iter().any(|row| row.is_root && row.pressure >= Pressure::Refuse);
-    let force = has_known_writer && options.force_on.holds(&writers, above(Pressure::Force));
+    let force =
+        has_known_writer && lacks_room(options.force_on, &writers, Pressure::Force, options);
     let force = (force || is_full) && !awaits_room(&rows, options);
     let force = if capacity.is_some() { capacity_pressure >= Pressure::Force } else { force };
     let force = force || do_indexes_fill_root(&rows, options);

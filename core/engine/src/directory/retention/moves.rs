@@ -40,6 +40,8 @@ pub(crate) struct MovePlanner {
     bytes: BTreeMap<Position, u64>,
     /// The number of segments in each directory after the moves.
     counts: Vec<usize>,
+    /// The device of the mirror of each segment that has one, by its base.
+    mirrors: BTreeMap<Position, u64>,
     segment_len: u64,
     moves: Vec<Move>,
 }
@@ -61,7 +63,38 @@ impl MovePlanner {
             }
         }
         let counts = bases.iter().map(Vec::len).collect();
-        Self { directories, bases, bytes, counts, segment_len, moves: Vec::new() }
+        let mirrors = BTreeMap::new();
+        Self { directories, bases, bytes, counts, mirrors, segment_len, moves: Vec::new() }
+    }
+
+    /// Keeps each segment off the device that `mirrors` has for its base.
+    pub(crate) fn apart_from(self, mirrors: BTreeMap<Position, u64>) -> Self {
+        Self { mirrors, ..self }
+    }
+
+    /// Returns the moves that take all segments out of their directories, newest first, as far as
+    /// there is room.
+    pub(crate) fn evacuate(mut self) -> Vec<Move> {
+        let mut segments: Vec<_> =
+            Role::ALL.iter().flat_map(|role| self.segments_in(*role)).collect();
+        segments.sort_unstable();
+        for (base, from) in segments.into_iter().rev() {
+            let mut roles = [Role::ReadWrite, Role::Cold];
+            if self.directories[from].role == Role::Cold {
+                roles.reverse();
+            }
+            let target = roles.into_iter().find_map(|role| self.emptiest(role, base));
+            if let Some(to) = target.filter(|&to| to != from) {
+                self.add(base, from, to);
+            }
+        }
+        self.moves
+    }
+
+    /// Returns true if the directory at `at` can take the segment at `base`.
+    fn may_take(&self, at: usize, base: Position) -> bool {
+        let directory = &self.directories[at];
+        directory.has_room(self.bytes[&base]) && self.mirrors.get(&base) != Some(&directory.device)
     }
 
     /// Returns the moves that the roles of the directories demand, as far as there is room:
@@ -82,7 +115,13 @@ impl MovePlanner {
             }
         }
         for (base, from) in self.segments_in(Role::ReadWrite) {
-            let Some(to) = self.emptiest(Role::Cold, base) else { break };
+            let Some(to) = self.emptiest(Role::Cold, base) else {
+                // Its mirror may be on the only cold disk.
+                if self.mirrors.contains_key(&base) {
+                    continue;
+                }
+                break;
+            };
             let source = &self.directories[from];
             let makes_room = source.pressure_after(0) >= Pressure::Clean
                 && !source.shares_disk(&self.directories[to]);
@@ -103,7 +142,8 @@ impl MovePlanner {
         // No segment moves twice, so the loops end.
         for role in [Role::ReadWrite, Role::Cold] {
             while let Some((from, to)) = self.most_uneven(role) {
-                let base = self.bases[from].pop().expect("the source has a segment");
+                let at = self.next_to_move(from, to).expect("the source has a segment");
+                let base = self.bases[from].remove(at);
                 self.add(base, from, to);
             }
         }
@@ -122,11 +162,17 @@ impl MovePlanner {
         })
     }
 
+    /// Returns the index of the last segment of one directory whose mirror is not on the other's disk.
+    fn next_to_move(&self, from: usize, to: usize) -> Option<usize> {
+        let device = self.directories[to].device;
+        self.bases[from].iter().rposition(|base| self.mirrors.get(base) != Some(&device))
+    }
+
     fn improves_balance(&self, from: usize, to: usize) -> bool {
         let source = &self.directories[from];
         let target = &self.directories[to];
-        let base = self.bases[from].last().expect("the source has a segment");
-        let bytes = self.bytes[base];
+        let Some(at) = self.next_to_move(from, to) else { return false };
+        let bytes = self.bytes[&self.bases[from][at]];
         if !target.has_room(bytes) || target.slow.is_some() {
             return false;
         }
@@ -140,10 +186,9 @@ impl MovePlanner {
     /// Returns the directory with this role that has the lowest usage and room for the segment at
     /// `base`. A slow one is the last resort.
     fn emptiest(&self, role: Role, base: Position) -> Option<usize> {
-        let bytes = self.bytes[&base];
         let mut candidates = self.by_load(role);
         candidates.sort_by_key(|&at| self.directories[at].slow.is_some());
-        candidates.into_iter().find(|&at| self.directories[at].has_room(bytes))
+        candidates.into_iter().find(|&at| self.may_take(at, base))
     }
 
     /// Returns the directories with this role that can be written, ordered by the usage of their

@@ -18,6 +18,8 @@ pub struct SegmentInfo {
     pub allocated: u64,
     /// Index of its directory in [`Round::directories`](super::Round::directories).
     pub directory: usize,
+    /// That of the directory of its mirror, if it has one.
+    pub mirror: Option<usize>,
     /// Time at which its last record was stored, in milliseconds since 1970, or `None` if it cannot
     /// be read. The file's modification time is never used.
     pub last_store_ms: Option<i64>,

@@ -14,6 +14,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::engine::bridges::try_close_bridges;
 use crate::engine::damage::{retry_unindexed, review_briefly, save_damage};
+use crate::engine::stand_ins::use_stand_ins;
 use crate::error::{Error, ErrorKind};
 use crate::files::{
     ACKNOWLEDGED, BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir,
@@ -34,6 +35,7 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
             delay_ms = delay_ms.min(REFUSED_PROBE_MS);
         }
         engine.log.evacuate_last();
+        use_stand_ins(&engine);
         if let Err(error) = end_incomplete_segment(&engine.log) {
             log::debug!("cannot end a segment without its first records yet: {error}");
         }
@@ -153,6 +155,8 @@ impl Engine {
 pub struct FileSpace {
     /// The segments of the log, in bytes.
     pub log_bytes: u64,
+    /// Their mirrors, in bytes.
+    pub mirror_bytes: u64,
     /// The consume queues, with their directories, in bytes.
     pub queue_bytes: u64,
     /// The key index, in bytes.
@@ -169,9 +173,10 @@ pub struct FileSpace {
 impl FileSpace {
     /// Returns the name and the bytes of each kind.
     #[must_use]
-    pub fn kinds(&self) -> [(&'static str, u64); 6] {
+    pub fn kinds(&self) -> [(&'static str, u64); 7] {
         [
             ("log", self.log_bytes),
+            ("mirrors", self.mirror_bytes),
             ("queues", self.queue_bytes),
             ("keys", self.key_bytes),
             ("journal", self.journal_bytes),
@@ -226,6 +231,7 @@ pub fn file_space(engine: &Engine) -> FileSpace {
     let directory_bytes = QUEUE_BYTES * release::count_with_files(&engine.queues) as u64;
     let mut space = FileSpace {
         log_bytes: snapshot.segments().iter().map(|one| one.allocated_bytes()).sum(),
+        mirror_bytes: snapshot.mirror_bytes(),
         queue_bytes: engine.queues.file_bytes() + directory_bytes,
         key_bytes: engine.keys.file_bytes(),
         saved_bytes: SavedFiles::of(&engine.directories).bytes(),

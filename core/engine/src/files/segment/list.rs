@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::files::segment::{Prefix, PrefixState, Segment};
+use crate::files::segment::{Mirror, Prefix, PrefixState, Segment};
 
 /// The segments of a log, in order and without overlaps. They may have gaps, for example where a
 /// directory is offline. The prefix of a segment that cannot be read is a gap too.
@@ -19,6 +19,8 @@ struct Parts {
     segments: Vec<Arc<Segment>>,
     /// What the files of some of them lack, in order. There is one for each disk that has died.
     prefixes: Vec<Prefix>,
+    /// The valid mirrors, ordered by their bases. A segment may have several, and so may a gap.
+    mirrors: Arc<Vec<Arc<Mirror>>>,
 }
 
 impl SegmentList {
@@ -26,7 +28,7 @@ impl SegmentList {
     #[must_use]
     pub(crate) fn new(segments: Vec<Arc<Segment>>) -> Self {
         assert_ordered(&segments);
-        Self(Arc::new(Parts { segments, prefixes: Vec::new() }))
+        Self(Arc::new(Parts { segments, ..Parts::default() }))
     }
 
     /// Calls [`SegmentList::set_prefix`] for each of `prefixes`.
@@ -72,12 +74,66 @@ impl SegmentList {
         prefixes.sort_by_key(|prefix| prefix.range.start);
     }
 
+    /// Returns all mirrors, in order.
+    #[must_use]
+    pub fn mirrors(&self) -> &[Arc<Mirror>] {
+        &self.0.mirrors
+    }
+
+    /// Returns the mirrors that have a position in `range`.
+    pub(crate) fn mirrors_in(&self, range: &Range<Position>) -> &[Arc<Mirror>] {
+        let mirrors = self.mirrors();
+        let later = &mirrors[mirrors.partition_point(|one| one.file.end() <= range.start)..];
+        &later[..later.partition_point(|one| one.file.base() < range.end)]
+    }
+
+    /// Returns the mirrors of the segment that contains `position`.
+    #[must_use]
+    pub fn mirrors_at(&self, position: Position) -> &[Arc<Mirror>] {
+        self.mirrors_in(&(position..position + 1))
+    }
+
+    /// Returns true if the directory with this id has a mirror.
+    pub(crate) fn has_mirror_in(&self, directory: u64) -> bool {
+        self.mirrors().iter().any(|mirror| mirror.file.directory() == directory)
+    }
+
+    /// Returns true if the log reads `mirror` because the file of its segment is missing.
+    #[must_use]
+    pub fn is_standing_in(&self, mirror: &Mirror) -> bool {
+        self.find(mirror.file.base()).is_some_and(|segment| segment.path() == mirror.file.path())
+    }
+
+    /// Returns the space of the mirrors that do not stand in, in bytes.
+    pub(crate) fn mirror_bytes(&self) -> u64 {
+        let second = self.mirrors().iter().filter(|mirror| !self.is_standing_in(mirror));
+        second.map(|mirror| mirror.file.allocated_bytes()).sum()
+    }
+
+    pub(crate) fn add_mirrors(&mut self, added: impl IntoIterator<Item = Arc<Mirror>>) {
+        let mirrors = Arc::make_mut(&mut self.parts_mut().mirrors);
+        mirrors.extend(added);
+        mirrors.sort_by_key(|mirror| mirror.file.base());
+    }
+
+    /// Removes and returns the mirrors that are selected.
+    pub(crate) fn remove_mirrors(
+        &mut self,
+        is_selected: impl Fn(&Arc<Mirror>) -> bool,
+    ) -> Vec<Arc<Mirror>> {
+        if !self.mirrors().iter().any(&is_selected) {
+            return Vec::new();
+        }
+        let mirrors = Arc::make_mut(&mut self.parts_mut().mirrors);
+        mirrors.extract_if(.., |mirror| is_selected(mirror)).collect()
+    }
+
     /// Removes and returns the segments that are selected.
     pub(crate) fn remove_if(
         &mut self,
         is_selected: impl Fn(&Segment) -> bool,
     ) -> Vec<Arc<Segment>> {
-        let Parts { segments, prefixes } = self.parts_mut();
+        let Parts { segments, prefixes, .. } = self.parts_mut();
         let removed: Vec<_> = segments.extract_if(.., |segment| is_selected(segment)).collect();
         prefixes.retain(|prefix| !removed.iter().any(|one| one.covers(prefix.range.start)));
         removed

@@ -4,6 +4,7 @@ pub mod name;
 
 mod growth;
 mod list;
+mod mirror;
 mod prefix;
 mod record_buffer;
 mod search;
@@ -15,9 +16,11 @@ mod tests;
 
 pub use growth::{create_segment_file, used_bytes};
 pub use list::SegmentList;
+pub use mirror::{Mirror, is_mirror};
 pub use segment::{Budget, Segment, SegmentLocation};
 
 pub(crate) use growth::{MAPPED_BYTES, increment_end};
+pub(crate) use mirror::{MirrorKind, parse_mirror_name};
 pub use prefix::is_filler;
 pub(crate) use prefix::{FILLER_TOPIC, MARKER_BYTES, Prefix, PrefixState, SHORT_FILLER_TOPIC};
 pub(crate) use record_buffer::{RecordBuffer, SHORT_RECORD_BYTES};

@@ -278,6 +278,13 @@ impl Segment {
         self.directory
     }
 
+    /// Returns where its file is.
+    pub(crate) fn location(&self) -> SegmentLocation {
+        let Self { base, len, directory, .. } = *self;
+        let path = self.path.clone();
+        SegmentLocation { base, len, allocated: self.allocated_bytes(), path, directory }
+    }
+
     /// Returns true if the segment contains `position`.
     #[must_use]
     pub fn covers(&self, position: Position) -> bool {

@@ -10,7 +10,9 @@ use crate::log::commit_log::lock_between_appends;
 use crate::log::examine::Examiner;
 use crate::log::sectors::Sectors;
 use crate::log::tail::Tail;
-use crate::log::{Appender, Log, LogReader, LogState, Peers, Purpose, truncate_log};
+use crate::log::{
+    Appender, Log, LogReader, LogState, Peers, Purpose, discard_mirrors, truncate_log,
+};
 use crate::record::{MessageView, PADDING_BYTES};
 
 /// The operations of a log that disregard its messages.
@@ -215,6 +217,9 @@ impl RawLog<'_> {
         self.log.appended.reset(end);
         let mut segments = self.log.snapshot();
         let mut outcome = self.log.save_watermarks(false);
+        if outcome.is_ok() {
+            outcome = discard_mirrors(self.log, &(end..Position::MAX_STORED));
+        }
         if outcome.is_ok() {
             outcome = self.log.directories.write_with_reserve(|| truncate_log(&mut segments, end));
         }

@@ -73,7 +73,8 @@ impl Cleaner {
         let directories = &engine.directories;
         let snapshot = engine.log.snapshot();
         let segments: u64 = snapshot.segments().iter().map(|one| one.allocated_bytes()).sum();
-        let taken = segments.saturating_add(directories.reserved_bytes());
+        let taken =
+            (segments + snapshot.mirror_bytes()).saturating_add(directories.reserved_bytes());
         Situation {
             room: directories.available_bytes().saturating_add(taken),
             is_full: engine.is_full(),

@@ -273,6 +273,9 @@ impl Healer<'_> {
                 add(found, Origin::Old);
             }
         }
+        for mirror in snapshot.mirrors_at(base) {
+            add(mirror.file.location(), Origin::Old);
+        }
         for found in self.aside.iter().filter(|found| found.base == base) {
             add(found.clone(), Origin::Aside);
         }

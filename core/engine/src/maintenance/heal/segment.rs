@@ -29,7 +29,8 @@ use crate::files::segment::Segment;
 use crate::files::segment::name::is_moving;
 use crate::index::missing::Restoration;
 use crate::log::{
-    DamageCause, DamagedRange, LogState, Purpose, overwrite, replace_prefix, switch_to,
+    DamageCause, DamagedRange, LogState, Purpose, directories_beside_mirrors, discard_mirrors,
+    overwrite, replace_prefix, switch_to,
 };
 use crate::maintenance::cleaner::Cleaner;
 
@@ -355,6 +356,8 @@ impl<'a> SegmentHealer<'a> {
         writers.retain(|row| row.is_writer() && directories.drives().is_ready(row.id));
         targets.extend(writers.clone());
         targets.retain(|row| row.has_room(len) && !has_old(row));
+        let beside_mirrors = directories_beside_mirrors(log, base);
+        targets.sort_by_key(|row| beside_mirrors.contains(&row.id));
         if let Some(old) = &old {
             // Otherwise the old file would have to be deleted before the new one has a name.
             let may_stay = !is_moving(old.path()) && !log.saved.has_failed(old.directory(), base);
@@ -411,6 +414,10 @@ impl<'a> SegmentHealer<'a> {
             };
             if is_installed && is_readable {
                 update()?;
+            }
+            // Its mirror may have fillers for what the segment has now.
+            if is_installed && fate == Fate::Lost {
+                discard_mirrors(log, &part)?;
             }
             forget_present(engine, change)?;
             Ok(is_installed)

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::base::ranges::{numbers, without};
 use crate::directory::retention::Directory;
-use crate::directory::{Abandoned, Leaving, without_segments};
+use crate::directory::{Abandoned, Leaving, remove_mirrors, without_segments};
 use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
@@ -25,13 +25,15 @@ use crate::engine::losses::{
     LossList, assigned_end, forget_present, losses_path, lost_gaps, needs_reopening,
     reconcile_losses,
 };
+use crate::engine::stand_ins::{add_stand_ins, review_directories, uses_mirrors};
 use crate::engine::torn::take_back_prefix;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::index::consume_queue::IndexEntry;
 use crate::log::{
-    BadSectors, CopyError, CopyResult, LogState, Purpose, Scan, SegmentCopy, is_following,
+    BadSectors, CopyError, CopyResult, LogState, MirrorGuard, Purpose, Scan, SegmentCopy,
+    is_following,
 };
 use crate::maintenance::cleaner::{forget_key_files, remove_key_files};
 use crate::maintenance::loss::report::report_losses;
@@ -61,9 +63,14 @@ pub fn remove_directory(
         |directory| DirectoryRemoval { engine, directory }.detach(was_clean, may_lose),
         |directory| {
             remove_key_files(engine, directory);
-            DirectoryRemoval { engine, directory }.finish(resume)
+            let removal = DirectoryRemoval { engine, directory };
+            removal.forget_mirrors();
+            removal.finish(resume)
         },
     )?;
+    if uses_mirrors(engine) {
+        review_directories(engine, &engine.directories.begin_change()?);
+    }
     forget_key_files(engine);
     try_close_bridges(engine);
     Ok(())
@@ -97,7 +104,7 @@ impl DirectoryRemoval<'_> {
             return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
         }
         if directory.is_online() {
-            if !self.segments().is_empty() {
+            if !self.segments().is_empty() || engine.log.snapshot().has_mirror_in(directory.id) {
                 let text = "the directory still contains segments: drain it first";
                 return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
             }
@@ -146,6 +153,24 @@ impl DirectoryRemoval<'_> {
         Ok(())
     }
 
+    /// Forgets the mirrors of a directory that the registry no longer has, and removes their folder.
+    fn forget_mirrors(&self) {
+        let Self { engine, directory } = *self;
+        if !uses_mirrors(engine) {
+            return;
+        }
+        MirrorGuard::new(&engine.log).forget_directory(directory.id);
+        let drives = engine.directories.drives();
+        let disk = drives.disk_of(directory.id);
+        let dir = directory.path.clone();
+        if directory.is_online()
+            && let Err(error) =
+                drives.call(directory.id, move || remove_mirrors(disk.as_ref(), &dir))
+        {
+            log::warn!("the removed directory keeps the folder of its mirrors: {error}");
+        }
+    }
+
     fn segments(&self) -> Vec<Arc<Segment>> {
         let snapshot = self.engine.log.snapshot();
         let all = snapshot.segments().iter();
@@ -173,6 +198,7 @@ impl DirectoryRemoval<'_> {
         if let Err(error) = self.save_entries() {
             log::warn!("cannot save the index entries of the last records: {error}");
         }
+        add_stand_ins(engine);
         for segment in self.segments() {
             engine.check_open()?;
             if self.use_old_file(&segment)? {

@@ -12,6 +12,7 @@ use crate::error::Result;
 use crate::index::consume_queue::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::index::key_index::{audit_keys, hash_record};
 use crate::log::{Effort, EntryName, examine_with};
+use crate::maintenance::redundancy::MirrorCheck;
 use crate::record::MessageView;
 
 /// A piece that was read. Its damaged records are listed.
@@ -36,8 +37,10 @@ impl Piece {
         let mut unreadable: Vec<EntryName> = Vec::new();
         let mut hashes = Vec::new();
         let mut keys = Vec::new();
+        let mut mirrors = MirrorCheck::new(engine, range.start);
         let end = examine_with(&engine.log, &wanted, Effort::Scrub, &mut |view| {
             visit(view);
+            mirrors.add(view);
             hash_record(view, &mut hashes);
             keys.extend(hashes.drain(..).map(|hash| (view.position(), hash)));
             // Each read of a bad sector can take seconds.
@@ -52,6 +55,7 @@ impl Piece {
             }
         })?;
         assert!(end > range.start, "an examination makes progress");
+        mirrors.finish(engine, end);
         for name in unreadable {
             engine.log.damage.suspect_entry(name);
         }

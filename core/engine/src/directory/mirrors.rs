@@ -1,0 +1,296 @@
+//! The folders with the mirrors of each directory, and the record of which ones are valid.
+//!
+//! A mirror becomes *void* if the log changes while its file can be neither written nor removed.
+//! The record says so before the change counts as durable. It is numbered, and is kept in the root
+//! and in every folder, so that no single disk is needed to read the latest one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::Position;
+use crate::directory::bounded_root::BoundedRoot;
+use crate::directory::directories::Directories;
+use crate::directory::drive::CALL_LIMIT;
+use crate::directory::inventory::remove_unnamed_files;
+use crate::disk::{Disk, EntryKind, PRIVATE_DIR, ok_unless_exhausted, store_dir_exists};
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::envelope::{self, Kind};
+use crate::files::segment::{Mirror, MirrorKind, SegmentLocation, parse_mirror_name};
+use crate::files::{MIRRORS, private_dir};
+use crate::options::Redundancy;
+
+/// Which mirrors are valid.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorValidity {
+    /// A later record has a higher number.
+    pub number: u64,
+    /// By the id of a directory: its mirrors are valid if their segments end no later than this.
+    pub ends: BTreeMap<u64, Position>,
+}
+
+impl MirrorValidity {
+    /// Decodes the content of the file.
+    ///
+    /// # Errors
+    /// `Version` if a later release wrote it, `Corrupt` if it is invalid.
+    pub fn decode(bytes: &[u8]) -> Result<Self> {
+        let validity: Self = envelope::decode(Kind::MirrorValidity, bytes)?;
+        if i64::try_from(validity.number).is_err() {
+            return Err(Error::new(ErrorKind::Corrupt, "the number of the record is too high"));
+        }
+        Ok(validity)
+    }
+
+    /// Returns the position up to which the mirrors in the directory `id` are valid.
+    pub(crate) fn end_of(&self, id: u64) -> Position {
+        self.ends.get(&id).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn includes(&self, found: &SegmentLocation) -> bool {
+        found.base + found.len <= self.end_of(found.directory)
+    }
+
+    /// Voids the mirrors in the directory `id` that have positions from `start` on. Returns true if
+    /// any may have been valid.
+    pub(crate) fn void(&mut self, id: u64, start: Position) -> bool {
+        let is_lower = start < self.end_of(id);
+        if is_lower {
+            self.ends.insert(id, start);
+        }
+        is_lower
+    }
+
+    /// Likewise in all directories.
+    pub(crate) fn void_all(&mut self, start: Position) {
+        for end in self.ends.values_mut() {
+            *end = start.min(*end);
+        }
+    }
+
+    /// Writes the record to the root and to the `folders`, by the ids of their directories. Returns
+    /// the ids of those that have it now.
+    ///
+    /// # Errors
+    /// That of the root, if no folder has it either.
+    pub(crate) fn save(
+        &mut self,
+        directories: &Arc<Directories>,
+        folders: &BTreeMap<u64, Option<PathBuf>>,
+    ) -> Result<BTreeSet<u64>> {
+        // A missing directory may have a higher number than the others.
+        self.number = (self.number + 1).max(directories.clock().now_ms().unsigned_abs());
+        let bytes = envelope::encode(Kind::MirrorValidity, self);
+        let drives = directories.drives();
+        let mut calls = Vec::new();
+        for (&id, folder) in folders {
+            if let Some(folder) = folder
+                && let Some(drive) = drives.drive(id)
+                && drive.is_ready()
+                && drives.is_writable(id)
+            {
+                let disk = Arc::clone(&drive);
+                let path = folder.join(MIRRORS);
+                let bytes = bytes.clone();
+                calls.push((id, drive.start(move || disk.replace(&path, &bytes))));
+            }
+        }
+        let in_root = save_in_root(directories, &bytes);
+        calls.retain(|(_, call)| matches!(call.wait(CALL_LIMIT, || true), Some(Ok(()))));
+        if calls.is_empty() {
+            in_root?;
+        }
+        Ok(calls.into_iter().map(|(id, _)| id).collect())
+    }
+}
+
+fn save_in_root(directories: &Arc<Directories>, bytes: &[u8]) -> Result<()> {
+    if let Some(why) = directories.drives().root_failure() {
+        return Err(Error::new(ErrorKind::Offline, why).at(&directories.root));
+    }
+    let bounded = BoundedRoot::of(directories);
+    let disk: &dyn Disk = bounded.as_ref().map_or(directories.disk.as_ref(), |root| root);
+    let path = private_dir(&directories.root).join(MIRRORS);
+    directories.write_with_reserve(|| disk.replace(&path, bytes))
+}
+
+/// The folder of one directory, and the mirrors in it.
+#[derive(Debug)]
+pub(crate) struct MirrorFolder {
+    pub(crate) path: PathBuf,
+    pub(crate) files: Vec<SegmentLocation>,
+}
+
+impl MirrorFolder {
+    /// Lists the folder of the directory `id` at `dir`, if it has one.
+    pub(crate) fn find(disk: &dyn Disk, id: u64, dir: &Path) -> Result<Option<Self>> {
+        for (path, depth) in possible_folders(disk, dir)? {
+            if !store_dir_exists(disk, &path, depth)? {
+                continue;
+            }
+            let mut files = Vec::new();
+            for entry in disk.list(&path)? {
+                if entry.kind == EntryKind::File
+                    && let Some(base) = parse_mirror_name(&entry.name)
+                {
+                    files.push(SegmentLocation::of(&entry, base, path.join(&entry.name), id));
+                }
+            }
+            return Ok(Some(Self { path, files }));
+        }
+        Ok(None)
+    }
+
+    /// Creates the folder of the directory at `dir`.
+    pub(crate) fn create(disk: &dyn Disk, dir: &Path) -> Result<Self> {
+        let mut outcome = Err(Error::new(ErrorKind::Offline, "the directory is missing").at(dir));
+        for (path, depth) in possible_folders(disk, dir)? {
+            outcome = outcome.or_else(|_| {
+                disk.make_dir(&path)?;
+                store_dir_exists(disk, &path, depth)?;
+                Ok(Self { path, files: Vec::new() })
+            });
+        }
+        outcome
+    }
+}
+
+/// Returns where the folder of `dir` can be, each place with the number of its components that the
+/// store creates. RocketMQ 4.9 refuses a folder within `dir`, but a mount point has no other place.
+fn possible_folders(disk: &dyn Disk, dir: &Path) -> Result<Vec<(PathBuf, usize)>> {
+    let mut folders = Vec::new();
+    let device = |path: &Path| disk.identity(path).map(|found| found.map(|(device, _)| device));
+    let mut beside = dir.as_os_str().to_owned();
+    beside.push(".mirror");
+    let beside = PathBuf::from(beside);
+    // Without the folder, its parent shows on which disk it would be.
+    let parent = dir.parent().unwrap_or(dir);
+    if device(&beside)?.or(device(parent)?) == device(dir)? {
+        folders.push((beside, 1));
+    }
+    folders.push((dir.join(PRIVATE_DIR).join("mirror"), 2));
+    Ok(folders)
+}
+
+/// Removes the mirrors of the directory at `dir`, and their folder unless it has other files.
+pub fn remove_mirrors(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    let Some(folder) = MirrorFolder::find(disk, 0, dir)? else { return Ok(()) };
+    for found in &folder.files {
+        disk.remove(&found.path)?;
+    }
+    if disk.stat(&folder.path.join(MIRRORS))?.is_some() {
+        disk.remove(&folder.path.join(MIRRORS))?;
+    }
+    remove_unnamed_files(disk, &folder.path)?;
+    disk.sync_dir(&folder.path)?;
+    for empty in [private_dir(&folder.path), folder.path, private_dir(dir)] {
+        if disk.list(&empty).is_ok_and(|entries| entries.is_empty()) {
+            disk.remove(&empty)?;
+        }
+    }
+    Ok(())
+}
+
+/// The mirrors in the directories that can be read.
+#[derive(Debug, Default)]
+pub(crate) struct FoundMirrors {
+    pub(crate) validity: MirrorValidity,
+    /// Also those that are void.
+    files: Vec<SegmentLocation>,
+    /// The directories that were listed, by id, with their folders.
+    pub(crate) listed: BTreeMap<u64, Option<PathBuf>>,
+}
+
+impl FoundMirrors {
+    /// Returns `None`, without a call to a disk, if the store has never had the option.
+    ///
+    /// # Errors
+    /// Only a lack of process resources. The store can do without what cannot be read.
+    pub(crate) fn find(directories: &Directories) -> Result<Option<Self>> {
+        let is_off = directories.policy().redundancy == Redundancy::None;
+        if is_off && !directories.options().history().was_set("redundancy") {
+            return Ok(None);
+        }
+        let mut found = Self::default();
+        let in_root = directories.disk.read(&private_dir(&directories.root).join(MIRRORS));
+        let mut records = Vec::from_iter(ok_unless_exhausted(in_root)?.flatten());
+        let drives = directories.drives();
+        for row in directories.registry().directories.into_iter().filter(|row| !row.is_missing()) {
+            let id = row.id;
+            let disk = drives.disk_of(id);
+            let listed = drives.call_to_read(id, move || {
+                let Some(folder) = MirrorFolder::find(disk.as_ref(), id, &row.path)? else {
+                    return Ok(None);
+                };
+                let record = ok_unless_exhausted(disk.read(&folder.path.join(MIRRORS)))?;
+                Ok(Some((folder, record.flatten())))
+            });
+            let Some(listed) = ok_unless_exhausted(listed)? else { continue };
+            found.listed.insert(id, listed.as_ref().map(|(folder, _)| folder.path.clone()));
+            if let Some((folder, record)) = listed {
+                found.files.extend(folder.files);
+                records.extend(record);
+            }
+        }
+        let valid = records.iter().filter_map(|bytes| MirrorValidity::decode(bytes).ok());
+        found.validity = valid.max_by_key(|validity| validity.number).unwrap_or_default();
+        Ok(Some(found))
+    }
+
+    /// Saves that all mirrors are void that have positions from `start` on.
+    pub(crate) fn save_void(&self, directories: &Arc<Directories>, start: Position) -> Result<()> {
+        let mut validity = self.validity.clone();
+        validity.void_all(start);
+        validity.save(directories, &self.listed).map(drop)
+    }
+
+    /// Returns the valid mirrors of a log that was durable up to `flushed`.
+    pub(crate) fn valid(&self, directories: &Directories, flushed: Position) -> Vec<Arc<Mirror>> {
+        let len = directories.segment_len();
+        let mut mirrors = Vec::new();
+        for found in &self.files {
+            if has_shape(found, len) && self.validity.includes(found) {
+                let is_complete = MirrorKind::of(&found.path) == Some(MirrorKind::Complete);
+                let end = if is_complete { found.base + len } else { flushed };
+                mirrors.push(Mirror::new(directories.segment(found.clone()), end));
+            }
+        }
+        mirrors
+    }
+}
+
+/// Returns true if a file has the position and the length of a segment of `len` bytes.
+pub(crate) fn has_shape(found: &SegmentLocation, len: u64) -> bool {
+    found.len == len && found.base.get().is_multiple_of(len)
+}
+
+/// Fails with `Invalid` unless the directories that take segments, apart from the one with the id
+/// `without`, may be on two disks.
+pub fn check_two_disks(directories: &Directories, without: Option<u64>) -> Result<()> {
+    let mut rows = directories.registry().directories;
+    rows.retain(|row| row.has_writing_role() && Some(row.id) != without);
+    // The disk of an offline directory may be unknown.
+    let may_differ = |row| rows.iter().any(|other| other.device != row || !other.is_online());
+    if rows.len() > 1 && may_differ(rows[0].device) {
+        return Ok(());
+    }
+    let text = "mirrors need directories for new segments on two file systems";
+    let advice = "add a directory on another disk, or set the option redundancy to none";
+    Err(Error::new(ErrorKind::Invalid, text).at(&directories.root).with_advice(advice))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A record that cannot be decoded voids all mirrors, so no other test notices a change.
+    #[test]
+    fn the_encoding_is_pinned() {
+        let validity = MirrorValidity { number: 7, ends: [(2, Position::new(9))].into() };
+        let bytes = envelope::encode(Kind::MirrorValidity, &validity);
+        assert_eq!(bytes[..14], *b"SPAN\x15\x01\0\0\0\x04\x07\x01\x02\x09");
+        assert_eq!(MirrorValidity::decode(&bytes).unwrap(), validity);
+    }
+}

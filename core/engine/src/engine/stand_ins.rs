@@ -1,0 +1,149 @@
+//! Lets mirrors stand in for the segments of a missing directory (decision 138).
+//!
+//! That changes nothing on disk, so a short outage costs nothing. The log returns to the file when
+//! its directory is back. If no directory can have it any more, the mirror gets its name.
+
+use std::sync::Arc;
+
+use super::Engine;
+use super::losses::announce_return;
+use crate::directory::retention::Directory;
+use crate::directory::{ChangeGuard, FoundMirrors, Removal, has_shape};
+use crate::disk::EntryKind;
+use crate::error::Result;
+use crate::files::segment::name::{parse_segment_file, segment_name};
+use crate::files::segment::{Mirror, Segment, SegmentLocation, is_mirror};
+use crate::log::{LogState, MirrorGuard, review_folders};
+
+/// Returns true if the store has the option `redundancy`, or has had it.
+#[must_use]
+pub fn uses_mirrors(engine: &Engine) -> bool {
+    engine.log.mirrors.is_used()
+}
+
+/// Reads mirrors instead of the segments that the last probe has found missing. Uses no disk.
+pub fn use_stand_ins(engine: &Engine) {
+    if uses_mirrors(engine)
+        && !engine.is_closed()
+        && let Some(_change) = engine.directories.try_change()
+    {
+        add_stand_ins(engine);
+    }
+}
+
+/// Like [`use_stand_ins`]. Requires: the directories do not change meanwhile.
+pub(crate) fn add_stand_ins(engine: &Engine) {
+    let log = &engine.log;
+    let rows = engine.directories.registry().directories;
+    let is_missing = |id| rows.iter().any(|row| row.id == id && row.is_missing());
+    let end = log.flushed().min(log.acknowledged_end());
+    let snapshot = log.snapshot();
+    let mut has_changed = false;
+    for mirror in snapshot.mirrors().iter().filter(|mirror| mirror.is_complete()) {
+        let base = mirror.file.base();
+        if is_missing(mirror.file.directory()) || end < mirror.file.end() {
+            continue;
+        }
+        let current = log.snapshot().find(base).cloned();
+        let is_needed = match &current {
+            Some(segment) => is_missing(segment.directory()),
+            // Only the healer puts back what was given up.
+            None => !engine.directories.registry().is_given_up(base),
+        };
+        if is_needed && snapshot.prefix_at(base).is_none_or(|prefix| prefix.is_lost()) {
+            let stand_in = engine.directories.segment(mirror.file.location());
+            has_changed |= log.install(&stand_in, current.as_ref());
+        }
+    }
+    if has_changed {
+        announce_return(engine);
+    }
+}
+
+/// Lists the directories that are new or back, and ends the stand-ins that are no longer needed.
+pub(crate) fn review_directories(engine: &Engine, _change: &ChangeGuard<'_>) {
+    let log = &engine.log;
+    for row in review_folders(log) {
+        if let Err(error) = take_back_files(engine, &row) {
+            log::debug!("cannot list a directory that is back yet: {error}");
+            MirrorGuard::new(log).unlist(row.id);
+        }
+    }
+    add_stand_ins(engine);
+    let rows = engine.directories.registry().directories;
+    let is_known = |row: &Directory| row.is_online() && MirrorGuard::new(log).is_listed(row.id);
+    if log.status.is(LogState::EndMissing) || !rows.iter().all(is_known) {
+        return;
+    }
+    let snapshot = log.snapshot();
+    for mirror in snapshot.mirrors().iter().filter(|mirror| snapshot.is_standing_in(mirror)) {
+        let stand_in = snapshot.find(mirror.file.base()).expect("the mirror stands in");
+        if let Err(error) = promote(engine, mirror, stand_in) {
+            log::debug!("cannot make a mirror the file of its segment yet: {error}");
+        }
+    }
+}
+
+/// Returns to the segments of a directory, and has those removed that have expired meanwhile.
+fn take_back_files(engine: &Engine, row: &Directory) -> Result<()> {
+    let log = &engine.log;
+    let drives = engine.directories.drives();
+    let disk = drives.disk_of(row.id);
+    let dir = row.path.clone();
+    let expired = drives.expired_files();
+    for entry in drives.call_to_read(row.id, move || disk.list(&dir))? {
+        let Some(base) = parse_segment_file(&entry.name) else { continue };
+        let found = SegmentLocation::of(&entry, base, row.path.join(&entry.name), row.id);
+        if entry.kind != EntryKind::File || !has_shape(&found, engine.directories.segment_len()) {
+            continue;
+        }
+        if base < log.start() && !expired.contains(&(row.id, found.path.clone())) {
+            drives.remove_later(row.id, &found.path, Removal::Expired);
+        } else if let Some(stand_in) = log.snapshot().find(base).filter(|one| is_mirror(one))
+            && !row.is_cut(base)
+            && !log.saved.has_failed(row.id, base)
+        {
+            log.install(&engine.directories.segment(found), Some(stand_in));
+            log.damage.doubt_all();
+        }
+    }
+    Ok(())
+}
+
+/// Makes a mirror the file of its segment. That needs neither room nor time.
+fn promote(engine: &Engine, mirror: &Arc<Mirror>, stand_in: &Arc<Segment>) -> Result<()> {
+    let log = &engine.log;
+    let drives = engine.directories.drives();
+    let base = stand_in.base();
+    let registry = engine.directories.registry();
+    let Some(row) = registry.find(stand_in.directory()) else { return Ok(()) };
+    if !drives.is_writable(row.id) || log.saved.has_failed_anywhere(base) {
+        // The mover copies it instead.
+        return Ok(());
+    }
+    for old in drives.files_of(base)? {
+        drives.keep_old_file(old.directory, &old.path)?;
+    }
+    // Its readers need no name then.
+    let _map = stand_in.map();
+    let path = row.path.join(segment_name(base));
+    let outcome = drives.rename_mirror(stand_in, &path);
+    let renamed = engine.directories.segment(SegmentLocation { path, ..stand_in.location() });
+    if outcome.is_ok() || renamed.exists()? {
+        MirrorGuard::new(log).forget(mirror);
+        if !log.install(&renamed, Some(stand_in)) && base < log.start() {
+            drives.remove_later(row.id, renamed.path(), Removal::Expired);
+        }
+    }
+    outcome
+}
+
+/// Lists the mirrors of a read-only store again, because its writer changes them.
+pub(crate) fn reload_mirrors(engine: &Engine) -> Result<()> {
+    let Some(found) = FoundMirrors::find(&engine.directories)? else { return Ok(()) };
+    let mirrors = found.valid(&engine.directories, engine.log.flushed());
+    let mut segments = engine.log.segments.write();
+    segments.remove_mirrors(|_| true);
+    segments.add_mirrors(mirrors);
+    Ok(())
+}

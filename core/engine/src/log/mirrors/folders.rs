@@ -1,0 +1,222 @@
+//! Makes the folders of the mirrors agree with the log: when it is opened, and when a directory is
+//! added or returns.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::guard::MirrorGuard;
+use super::state::OpenMirror;
+use crate::base::offsets::Position;
+use crate::directory::retention::Directory;
+use crate::directory::{
+    FoundMirrors, MirrorFolder, has_shape, remove_mirrors, remove_unnamed_files,
+};
+use crate::disk::Access;
+use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::{Mirror, MirrorKind, SegmentLocation};
+use crate::log::{Log, LogState};
+use crate::options::Redundancy;
+
+/// Continues with the mirrors that an opening has `found`, whose log was known to be durable up to
+/// `flushed`. Requires: nothing was appended yet.
+pub(crate) fn open_mirrors(log: &Log, found: FoundMirrors, flushed: Position) {
+    let mut guard = MirrorGuard::new(log);
+    guard.state.validity = found.validity;
+    // The opening may have voided some.
+    guard.state.is_unsaved = !guard.state.validity.ends.is_empty();
+    let end = log.appended();
+    let knows_end = !log.status.is(LogState::EndMissing);
+    let durable = flushed.min(end);
+    for id in guard.state.validity.ends.clone().into_keys() {
+        if knows_end && !found.listed.contains_key(&id) {
+            guard.void(id, durable);
+        }
+    }
+    let snapshot = log.snapshot();
+    for mirror in snapshot.mirrors() {
+        let file = &mirror.file;
+        let is_past_end = if mirror.is_complete() { end < file.end() } else { end < file.base() };
+        if is_past_end && knows_end && !snapshot.is_standing_in(mirror) {
+            guard.discard(mirror);
+        } else if !mirror.is_complete() && snapshot.find(file.base()).is_some() {
+            match reopen(log, mirror, durable) {
+                Ok(open) => guard.state.open.push(open),
+                Err(error) => {
+                    log::warn!("giving up the mirror {}: {error}", file.path().display());
+                    guard.discard(mirror);
+                }
+            }
+        }
+    }
+}
+
+/// Opens a partial mirror for writing, without the bytes after the end of the log. Those after
+/// `durable` are copied again: they may be torn, or only in the cache.
+fn reopen(log: &Log, mirror: &Arc<Mirror>, durable: Position) -> Result<OpenMirror> {
+    let drives = log.directories.drives();
+    let directory = mirror.file.directory();
+    let path = mirror.file.path().to_owned();
+    if !drives.is_writable(directory) {
+        return Err(Error::new(ErrorKind::Invalid, "the directory is read-only").at(&path));
+    }
+    let range = mirror.file.base()..mirror.file.end();
+    let folder = path.parent().expect("a mirror is in a folder").to_owned();
+    let rest = log.appended().clamp(range.start, range.end) - range.start;
+    let disk = drives.disk_of(directory);
+    let file = drives.call(directory, move || {
+        let file = disk.open(&path, Access::Write)?;
+        if rest < file.len_bytes() {
+            file.zero(rest, file.len_bytes())?;
+            file.sync()?;
+        }
+        Ok(file)
+    })?;
+    let copied = durable.clamp(range.start, range.end);
+    mirror.set_end(copied);
+    let named = Some(Arc::clone(mirror));
+    Ok(OpenMirror { range, directory, folder, file, copied, named, running: None })
+}
+
+/// Lists the directories whose mirrors are not known, removes those that are void, and prepares
+/// each directory for new ones. Returns the directories that were not known before.
+pub(crate) fn review_folders(log: &Log) -> Vec<Directory> {
+    let is_on = log.directories.policy().redundancy != Redundancy::None;
+    let mut returned = Vec::new();
+    let mut emptied = Vec::new();
+    for row in log.directories.registry().directories {
+        let mut guard = MirrorGuard::new(log);
+        if row.is_missing() {
+            guard.unlist(row.id);
+        }
+        let folder = guard.state.listed.get(&row.id).cloned();
+        let is_due = match &folder {
+            None => true,
+            Some(_) if is_on => row.is_writer() && guard.folder_for_new(row.id).is_none(),
+            Some(path) => path.is_some() && !log.snapshot().has_mirror_in(row.id),
+        };
+        let valid_end = guard.state.validity.end_of(row.id);
+        drop(guard);
+        if !is_due || row.is_missing() || !log.directories.drives().is_ready(row.id) {
+            continue;
+        }
+        match review(log, &row, valid_end, is_on) {
+            Ok(true) if folder.is_none() => returned.push(row.clone()),
+            Ok(_) => {}
+            Err(error) => {
+                log::debug!("cannot list the mirrors of a directory yet: {error}");
+                continue;
+            }
+        }
+        emptied.push((row, valid_end));
+    }
+    if let Err(error) = validate(log, &emptied, is_on) {
+        log::debug!("cannot record which mirrors are valid yet: {error}");
+    }
+    returned
+}
+
+/// Reviews one directory, whose mirrors are valid up to `valid_end`. Returns false if that has
+/// changed meanwhile. No lock is held while files are removed.
+fn review(log: &Log, row: &Directory, valid_end: Position, is_on: bool) -> Result<bool> {
+    let drives = log.directories.drives();
+    let id = row.id;
+    let disk = drives.disk_of(id);
+    let dir = row.path.clone();
+    let is_wanted = is_on && row.is_writer();
+    let folder = drives.call(id, move || match MirrorFolder::find(disk.as_ref(), id, &dir)? {
+        Some(folder) if is_wanted => {
+            remove_unnamed_files(disk.as_ref(), &folder.path)?;
+            Ok(Some(folder))
+        }
+        None if is_wanted => MirrorFolder::create(disk.as_ref(), &dir).map(Some),
+        found => Ok(found),
+    })?;
+    let mut path = folder.as_ref().map(|folder| folder.path.clone());
+    let mut valid = Vec::new();
+    for found in folder.into_iter().flat_map(|folder| folder.files) {
+        let snapshot = log.snapshot();
+        let known = snapshot.mirrors_at(found.base);
+        if known.iter().any(|mirror| mirror.file.path() == found.path) {
+            continue;
+        }
+        let end = found.base + found.len;
+        if MirrorKind::of(&found.path) == Some(MirrorKind::Complete)
+            && has_shape(&found, log.directories.segment_len())
+            && log.start() <= found.base
+            && end <= valid_end.min(log.appended())
+        {
+            valid.push(Mirror::new(log.directories.segment(found), end));
+        } else if drives.is_writable(id) {
+            remove_void(log, &found)?;
+        }
+    }
+    if !is_on && valid.is_empty() && !log.snapshot().has_mirror_in(id) && drives.is_writable(id) {
+        let disk = drives.disk_of(id);
+        let dir = row.path.clone();
+        drives.call(id, move || remove_mirrors(disk.as_ref(), &dir))?;
+        path = None;
+    }
+    Ok(add(log, id, valid_end, path, valid))
+}
+
+fn remove_void(log: &Log, found: &SegmentLocation) -> Result<()> {
+    let drives = log.directories.drives();
+    let snapshot = log.snapshot();
+    let used = snapshot.file_at(found.base).map(|(segment, _)| segment);
+    if used.is_some_and(|segment| segment.path() == found.path) {
+        let text = "the log reads a mirror that may be outdated";
+        return Err(Error::new(ErrorKind::Offline, text).at(&found.path));
+    }
+    // The healer compares its records with the indexes.
+    if used.is_none() && (log.start()..log.appended()).contains(&found.base) {
+        return drives.keep_old_mirror(found);
+    }
+    drives.remove_path(found.directory, &found.path)
+}
+
+fn add(
+    log: &Log,
+    id: u64,
+    valid_end: Position,
+    folder: Option<PathBuf>,
+    mirrors: Vec<Arc<Mirror>>,
+) -> bool {
+    let mut guard = MirrorGuard::new(log);
+    if guard.state.validity.end_of(id) != valid_end {
+        return false;
+    }
+    guard.state.listed.insert(id, folder);
+    log.segments.write().add_mirrors(mirrors);
+    true
+}
+
+/// Lets the directories get new mirrors that have none after their valid ends.
+fn validate(log: &Log, emptied: &[(Directory, Position)], is_on: bool) -> Result<()> {
+    let mut guard = MirrorGuard::new(log);
+    let mut raised = Vec::new();
+    for (row, valid_end) in emptied {
+        let is_unchanged = guard.state.validity.end_of(row.id) == *valid_end;
+        match guard.state.listed.get(&row.id) {
+            Some(None) => {
+                guard.state.is_unsaved |= guard.state.validity.void(row.id, Position::ZERO)
+            }
+            Some(Some(_)) if is_on && is_unchanged && row.is_writer() => {
+                guard.state.validity.ends.insert(row.id, Position::MAX_STORED);
+                raised.push((row.id, *valid_end));
+            }
+            _ => {}
+        }
+    }
+    if raised.is_empty() {
+        return guard.save();
+    }
+    guard.state.refused = None;
+    let written = guard.write_validity();
+    // A directory has to have the record itself, because any other one may die.
+    for (id, valid_end) in raised {
+        if !written.as_ref().is_ok_and(|ids| ids.contains(&id)) {
+            guard.state.validity.void(id, valid_end);
+        }
+    }
+    written.map(drop)
+}

@@ -1,0 +1,145 @@
+//! [`MirrorGuard`], the holder of the lock of the mirrors. It alone removes them and voids them.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::state::{OpenMirror, State};
+use crate::base::offsets::Position;
+use crate::base::sync::MutexGuard;
+use crate::error::Result;
+use crate::files::segment::Mirror;
+use crate::log::Log;
+
+/// The exclusive right to change the mirrors of a log.
+#[derive(Debug)]
+pub(crate) struct MirrorGuard<'a> {
+    pub(super) log: &'a Log,
+    pub(super) state: MutexGuard<'a, State>,
+}
+
+impl<'a> MirrorGuard<'a> {
+    pub(crate) fn new(log: &'a Log) -> Self {
+        Self { log, state: log.mirrors.state.lock() }
+    }
+
+    /// Returns the folder of the directory `id`, if that may get new mirrors.
+    pub(super) fn folder_for_new(&self, id: u64) -> Option<&Path> {
+        let folder = self.state.listed.get(&id)?.as_deref()?;
+        (self.state.validity.end_of(id) == Position::MAX_STORED).then_some(folder)
+    }
+
+    /// Returns true if all mirrors of the directory `id` are known.
+    pub(crate) fn is_listed(&self, id: u64) -> bool {
+        self.state.listed.contains_key(&id)
+    }
+
+    /// Has the directory `id` listed again once it can be.
+    pub(crate) fn unlist(&mut self, id: u64) {
+        self.state.listed.remove(&id);
+    }
+
+    /// Forgets the mirrors of a directory that was removed from the store.
+    pub(crate) fn forget_directory(&mut self, id: u64) {
+        self.void(id, Position::ZERO);
+        self.state.validity.ends.remove(&id);
+    }
+
+    /// Removes a mirror that the log does not need. That has to be saved if it is a partial one.
+    ///
+    /// # Errors
+    /// Those of its disk. It stays in the list then.
+    pub(crate) fn remove(&mut self, mirror: &Arc<Mirror>) -> Result<()> {
+        if !mirror.is_complete() {
+            self.discard(mirror);
+            return self.save();
+        }
+        self.log.directories.drives().remove_path(mirror.file.directory(), mirror.file.path())?;
+        self.forget(mirror);
+        Ok(())
+    }
+
+    /// Takes a mirror off the list, and leaves its file alone.
+    pub(crate) fn forget(&mut self, mirror: &Arc<Mirror>) {
+        self.log.segments.write().remove_mirrors(|other| Arc::ptr_eq(other, mirror));
+        self.close_where(|open| open.named.as_ref().is_some_and(|one| Arc::ptr_eq(one, mirror)));
+    }
+
+    /// Removes a mirror that must not be used again, or else voids it. That has to be saved.
+    pub(super) fn discard(&mut self, mirror: &Arc<Mirror>) {
+        self.forget(mirror);
+        self.remove_or_void(mirror.file.directory(), mirror.file.path(), mirror.file.base());
+    }
+
+    pub(super) fn remove_or_void(&mut self, id: u64, path: &Path, base: Position) {
+        let drives = self.log.directories.drives();
+        // Unless the directory is ready, a call that was given up may yet create the file.
+        if !drives.is_ready(id) || drives.remove_path(id, path).is_err() {
+            self.void(id, base);
+        }
+    }
+
+    /// Voids the mirrors in the directory `id` that have positions from `start` on.
+    pub(super) fn void(&mut self, id: u64, start: Position) {
+        self.state.is_unsaved |= self.state.validity.void(id, start);
+        self.unlist(id);
+        let is_void = |mirror: &Arc<Mirror>| {
+            let file = &mirror.file;
+            file.directory() == id && start < file.end()
+        };
+        self.log.segments.write().remove_mirrors(is_void);
+        self.close_where(|open| open.directory == id && start < open.range.end);
+    }
+
+    pub(super) fn close_where(&mut self, is_selected: impl Fn(&OpenMirror) -> bool) {
+        for open in self.state.open.extract_if(.., |open| is_selected(open)) {
+            self.log.directories.drives().close_unnamed(open.directory, open.file);
+        }
+    }
+
+    /// Makes it durable which mirrors were made void.
+    ///
+    /// # Errors
+    /// If no disk takes the record.
+    pub(super) fn save(&mut self) -> Result<()> {
+        if self.state.is_unsaved {
+            self.write_validity()?;
+        }
+        Ok(())
+    }
+
+    /// Returns the ids of the directories that have the record now.
+    pub(super) fn write_validity(&mut self) -> Result<BTreeSet<u64>> {
+        let State { validity, listed, is_unsaved, .. } = &mut *self.state;
+        let written = validity.save(&self.log.directories, listed)?;
+        *is_unsaved = false;
+        Ok(written)
+    }
+}
+
+/// Gives up the mirrors that have any of the `positions`, because the log gets other bytes there.
+///
+/// # Errors
+/// If that can be neither done nor saved.
+pub(crate) fn discard_mirrors(log: &Log, positions: &Range<Position>) -> Result<()> {
+    if !log.mirrors.is_used() {
+        return Ok(());
+    }
+    let mut guard = MirrorGuard::new(log);
+    let snapshot = log.snapshot();
+    let overlaps =
+        |range: Range<Position>| range.start < positions.end && positions.start < range.end;
+    for mirror in snapshot.mirrors() {
+        if overlaps(mirror.file.base()..mirror.file.end()) && !snapshot.is_standing_in(mirror) {
+            guard.discard(mirror);
+        }
+    }
+    guard.close_where(|open| overlaps(open.range.clone()));
+    for id in guard.state.validity.ends.clone().into_keys() {
+        if !guard.is_listed(id) {
+            guard.void(id, positions.start);
+        }
+    }
+    guard.save()
+}

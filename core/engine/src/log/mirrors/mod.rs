@@ -1,0 +1,26 @@
+//! The mirrors of an open log (decision 138).
+//!
+//! One promise is enforced here: **a valid mirror has every durable byte of its segment, and no
+//! byte of another history.** A mirror that cannot keep it is removed, or else made void, before
+//! the change of the log counts as durable.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `state.rs` | what is known about the mirrors, behind one lock |
+//! | `guard.rs` | the holder of that lock: removes and voids mirrors |
+//! | `transfer.rs` | copies bytes of a segment to a mirror |
+//! | `write.rs` | the part of each flush that writes and names them |
+//! | `folders.rs` | lists the folders: when the log is opened, and when a disk returns |
+
+mod folders;
+mod guard;
+mod state;
+mod transfer;
+mod write;
+
+pub(crate) use folders::{open_mirrors, review_folders};
+pub(crate) use guard::{MirrorGuard, discard_mirrors};
+pub(crate) use state::{Mirrors, OpenMirror};
+pub(crate) use transfer::copy_to_mirror;
+pub(crate) use write::{Room, adopt_mirror, create_mirror, update_mirrors};
+pub(super) use write::{finish_mirrors, start_mirrors};

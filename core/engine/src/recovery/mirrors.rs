@@ -1,0 +1,143 @@
+//! The part of an opening that takes from the mirrors what the segments lack (decision 138).
+
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::directory::{cut_missing, set_aside};
+use crate::disk::ok_unless_exhausted;
+use crate::error::Result;
+use crate::files::segment::name::segment_name;
+use crate::files::segment::{Mirror, Segment, SegmentList};
+use crate::log::{Scan, StopReason};
+use crate::record::PADDING_BYTES;
+use crate::recovery::survey::{Survey, why_all_are_needed};
+
+/// The bytes that are taken from a mirror at a time.
+const CHUNK_BYTES: u64 = 1 << 20;
+
+/// Gives the end of the log the files and the records that only its mirrors have. Returns true if
+/// files have changed their names, and the survey is outdated.
+pub(super) fn complete_from_mirrors(survey: &Survey) -> Result<bool> {
+    if survey.options.read_only || survey.snapshot.mirrors().is_empty() {
+        return Ok(false);
+    }
+    let partial = partial_mirrors(survey);
+    if let Some(mirror) = partial.iter().find(|mirror| lacks_file(survey, mirror.file.base())) {
+        promote(survey, mirror)?;
+        return Ok(true);
+    }
+    if survey.clean {
+        return Ok(false);
+    }
+    let Some(end) = ok_unless_exhausted(merge_records(survey))? else { return Ok(false) };
+    let is_next = partial.first().is_some_and(|mirror| mirror.file.end() == end);
+    if is_next && survey.snapshot.find(end).is_none() && survey.partial {
+        return create_next(survey, end);
+    }
+    Ok(false)
+}
+
+/// Returns the partial mirrors that show where the durable records end, in order.
+fn partial_mirrors(survey: &Survey) -> Vec<Arc<Mirror>> {
+    let is_refused = survey.partial && why_all_are_needed(survey).is_some();
+    // Other nodes decide where the log of a node ends.
+    if survey.acknowledged.is_some() || is_refused && !survey.options.allow_offline {
+        return Vec::new();
+    }
+    let registry = survey.directories.registry();
+    let mut mirrors = survey.snapshot.mirrors().to_vec();
+    mirrors.retain(|mirror| {
+        let file = &mirror.file;
+        !mirror.is_complete() && survey.flushed() < file.end() && !registry.is_given_up(file.base())
+    });
+    mirrors
+}
+
+/// Returns true if the segment at `base` has no file, or one whose copy may be offline.
+fn lacks_file(survey: &Survey, base: Position) -> bool {
+    let Some(segment) = survey.snapshot.find(base) else { return true };
+    let saved = survey.watermarks.as_ref();
+    survey.partial && saved.is_some_and(|saved| saved.has_failed(segment.directory(), base))
+}
+
+/// Makes a partial mirror the file of its segment. As after a power failure, the log then lacks the
+/// records that were not durable. A missing directory that has them sets them aside.
+fn promote(survey: &Survey, mirror: &Mirror) -> Result<()> {
+    let directories = &survey.directories;
+    let file = &mirror.file;
+    cut_missing(directories, file.base());
+    directories.persist()?;
+    let registry = directories.registry();
+    let row = registry.find(file.directory()).expect("the mirror was found in a directory");
+    let disk = directories.drives().disk_of(row.id);
+    let path = row.path.join(segment_name(file.base()));
+    if disk.stat(&path)?.is_some() {
+        set_aside(disk.as_ref(), &path)?;
+    }
+    directories.drives().rename_mirror(file, &path)?;
+    log::warn!("the log continues in its mirror: {}", path.display());
+    Ok(())
+}
+
+/// Creates the segment at `base`, where no record was durable yet. Returns true if it did.
+fn create_next(survey: &Survey, base: Position) -> Result<bool> {
+    let directories = &survey.directories;
+    if survey.watermarks.as_ref().is_some_and(|saved| saved.has_failed_anywhere(base)) {
+        return Ok(false);
+    }
+    directories.probe();
+    let created = directories.allocator().create_copy(base, PADDING_BYTES, &[]);
+    let Some(segment) = ok_unless_exhausted(created)? else { return Ok(false) };
+    segment.file()?.sync()?;
+    cut_missing(directories, base);
+    directories.persist()?;
+    directories.drives().link_durably(&segment)?;
+    Ok(true)
+}
+
+/// Overwrites the invalid records since the last checkpoint by those of the mirrors, and returns
+/// the end of the valid ones. Nothing is flushed: the mirrors keep them until the log has been.
+fn merge_records(survey: &Survey) -> Result<Position> {
+    let checkpoint = survey.offset_table.as_ref().filter(|table| table.last.is_some());
+    let from = checkpoint.map_or(survey.flushed(), |table| table.position.min(survey.flushed()));
+    // A new root does not know where the last checkpoint was.
+    let last = survey.snapshot.last().map_or(Position::ZERO, |last| last.base());
+    let from = if survey.watermarks.is_some() { from } else { last };
+    let mut position = from.max(survey.first_base());
+    loop {
+        let mut scan = Scan::new(survey.snapshot.clone(), position);
+        let stop = scan.run(&mut |_| Ok(()))?;
+        position = scan.position();
+        let segment = survey.snapshot.find(position).filter(|segment| segment.is_writable());
+        let Some(segment) = segment.filter(|_| stop != StopReason::LastSegment) else {
+            return Ok(position);
+        };
+        let before = position;
+        for mirror in survey.snapshot.mirrors_at(position) {
+            position = copy_records(&mirror.file, segment, position)?;
+            if position > before {
+                break;
+            }
+        }
+        if position == before {
+            return Ok(position);
+        }
+    }
+}
+
+/// Copies some of the valid records of `mirror` from `start` on, and returns their end.
+fn copy_records(mirror: &Arc<Segment>, segment: &Segment, start: Position) -> Result<Position> {
+    let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(mirror)]), start);
+    let mut records_end = start;
+    let scanned = scan.step(CHUNK_BYTES, &mut |view| {
+        records_end += u64::from(view.size());
+        Ok(())
+    });
+    ok_unless_exhausted(scanned)?;
+    let end = scan.position().min(records_end + PADDING_BYTES);
+    if start < end {
+        let bytes = start - mirror.base()..end - mirror.base();
+        segment.file()?.write_at(bytes.start, &mirror.map()?.read_chunk(bytes)?)?;
+    }
+    Ok(scan.position())
+}

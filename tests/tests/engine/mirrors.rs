@@ -1,0 +1,470 @@
+//! The option `redundancy=mirror`: no single disk costs a durable message (decision 138).
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::config::{DirectoryOptions, Redundancy, Role};
+use spanlog::embedding::Task;
+use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::repair::{RepairPlan, Verification};
+use spanlog::report::Protection;
+use spanlog::{Durability, ErrorKind, Options, Position, Store};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::machine::{DIRS, Machine};
+use spanlog_tests::small_store::{
+    ROOT, append, bare_options, check, files, fixed_clock, open, options, survivors,
+};
+
+use crate::active_disk::{active_directory, check_sound};
+
+/// They fill about six segments.
+const COUNT: u32 = 80;
+const GRACE_MS: i64 = 60_000;
+
+fn mirrored() -> Options {
+    options().redundancy(Redundancy::Mirror)
+}
+
+fn filled(options: Options) -> (Machine, Store) {
+    let machine = Machine::default();
+    let store = machine.open(options);
+    append(&store, 0..COUNT);
+    store.flush().unwrap();
+    (machine, store)
+}
+
+fn protection(store: &Store) -> Protection {
+    store.inspect().unwrap().redundancy.protection
+}
+
+/// Runs the background steps for some seconds.
+fn settle(machine: &Machine, store: &Store) {
+    for _ in 0..100 {
+        machine.probe_after(store, 200);
+        store.run(Task::Move).unwrap();
+    }
+}
+
+fn mirror_files(disk: &dyn Disk) -> Vec<PathBuf> {
+    let all = files(disk, Path::new("/")).into_iter().map(|(path, _)| path);
+    all.filter(|path| path.extension().is_some_and(|one| one == "mirror" || one == "part"))
+        .collect()
+}
+
+fn mirror_of(disk: &dyn Disk, segment: &Path) -> PathBuf {
+    let mut mirrors = mirror_files(disk);
+    mirrors.retain(|path| path.file_stem() == segment.file_stem());
+    assert_eq!(mirrors.len(), 1, "{mirrors:?}");
+    mirrors.remove(0)
+}
+
+fn mount_of(path: &Path) -> PathBuf {
+    path.components().take(2).collect()
+}
+
+/// Asserts that each segment has exactly one mirror, with its bytes, on another disk.
+#[track_caller]
+fn assert_protected(disk: &MemDisk, store: &Store) {
+    assert_eq!(
+        protection(store),
+        Protection::Protected,
+        "{:?}",
+        store.inspect().unwrap().redundancy
+    );
+    let segments = store.segments().unwrap();
+    for segment in &segments {
+        let mirror = mirror_of(disk, &segment.path);
+        assert_ne!(mount_of(&mirror), mount_of(&segment.path));
+        assert!(disk.read(&mirror).unwrap() == disk.read(&segment.path).unwrap(), "{mirror:?}");
+    }
+    assert_eq!(mirror_files(disk).len(), segments.len());
+}
+
+/// Returns the machine after the end of its processes, with `mem` as its disks.
+fn restarted(machine: &Machine, mem: MemDisk) -> Machine {
+    let mem = Arc::new(mem);
+    let disk = Arc::new(FaultDisk::new(mem.clone()));
+    Machine { mem, disk, clock: Arc::clone(&machine.clock) }
+}
+
+#[test]
+fn a_flush_puts_each_record_on_two_disks() {
+    for durability in [Durability::Group, "async".parse().unwrap()] {
+        let (machine, store) = filled(mirrored().durability(durability));
+        assert_protected(&machine.mem.crash(&mut || false), &store);
+        let files = store.inspect().unwrap().files;
+        assert_eq!(files.mirror_bytes, files.log_bytes);
+    }
+}
+
+#[test]
+fn a_store_without_the_option_has_no_files_for_it() {
+    let (machine, store) = filled(options());
+    settle(&machine, &store);
+    assert_eq!(protection(&store), Protection::Unprotected);
+    let all = files(machine.mem.as_ref(), Path::new("/"));
+    assert!(all.iter().all(|(path, _)| !path.to_string_lossy().contains("mirror")), "{all:?}");
+}
+
+#[test]
+fn one_file_system_is_refused() {
+    let disk = Arc::new(MemDisk::new());
+    assert_eq!(open(&disk, mirrored()).unwrap_err().kind(), ErrorKind::Invalid);
+    let store = open(&disk, options()).unwrap();
+    let error = store.configure(&Options::new().redundancy(Redundancy::Mirror)).unwrap_err();
+    assert!(error.to_string().contains("two file systems"), "{error}");
+    assert_eq!(protection(&store), Protection::Unprotected);
+}
+
+#[test]
+fn reads_and_appends_continue_at_once_whichever_disk_dies() {
+    for dir in DIRS {
+        let (machine, store) = filled(mirrored());
+        check(&store, 0..COUNT);
+        machine.shut_down(Path::new(dir));
+        check(&store, 0..COUNT);
+        append(&store, COUNT..2 * COUNT);
+        store.flush().unwrap();
+        machine.probe_after(&store, 1000);
+        check(&store, 0..2 * COUNT);
+        assert_eq!(store.losses().unwrap(), []);
+        assert_ne!(protection(&store), Protection::Protected);
+    }
+}
+
+#[test]
+fn a_dead_disk_and_a_power_failure_together_cost_no_durable_message() {
+    for dir in DIRS {
+        for survives in [false, true] {
+            let (machine, store) = filled(mirrored());
+            append(&store, COUNT..COUNT + 20);
+            let machine = restarted(&machine, machine.mem.crash(&mut || survives));
+            machine.mem.lose(Path::new(dir));
+            let store = machine.open(mirrored());
+            assert_eq!(store.losses().unwrap(), []);
+            let count = survivors(&store).numbers.len() as u32;
+            assert!(count >= COUNT);
+            append(&store, count..2 * COUNT);
+            check(&store, 0..2 * COUNT);
+            store.remove_directory(dir).unwrap();
+            assert_eq!(store.losses().unwrap(), []);
+            store.flush().unwrap();
+            settle(&machine, &store);
+            assert_protected(&machine.mem, &store);
+            store.close().unwrap();
+            check_sound(&machine.mem);
+        }
+    }
+}
+
+#[test]
+fn a_reader_needs_neither_a_writer_nor_the_dead_disk() {
+    for dir in DIRS {
+        let (machine, store) = filled(mirrored());
+        store.close().unwrap();
+        assert_eq!(protection(&machine.open(options().read_only(true))), Protection::Protected);
+        machine.mem.lose(Path::new(dir));
+        let reader = machine.open(options().read_only(true));
+        check(&reader, 0..COUNT);
+        assert_eq!(protection(&reader), Protection::Degraded);
+    }
+}
+
+#[test]
+fn the_root_may_die_with_any_directory() {
+    for dir in DIRS {
+        let (machine, store) = filled(mirrored());
+        store.set_state("key", Some(b"value")).unwrap();
+        store.flush().unwrap();
+        let machine = restarted(&machine, machine.mem.crash(&mut || false));
+        machine.mem.lose(Path::new(dir));
+        machine.mem.lose(Path::new(ROOT));
+        let others = DIRS.into_iter().filter(|other| *other != dir);
+        let given = others.fold(bare_options(), Options::directory);
+        let store = machine.open(given.adopt(true).allow_offline(true));
+        append(&store, COUNT..2 * COUNT);
+        check(&store, 0..2 * COUNT);
+        assert_eq!(store.state("key").unwrap().unwrap(), b"value");
+        store.flush().unwrap();
+        settle(&machine, &store);
+        assert_protected(&machine.mem, &store);
+    }
+}
+
+#[test]
+fn a_short_outage_copies_no_finished_segment() {
+    let (machine, store) = filled(mirrored());
+    let paths = || Vec::from_iter(store.segments().unwrap().into_iter().map(|one| one.path));
+    let before = paths();
+    let idle = DIRS.iter().find(|dir| active_directory(&store) != Path::new(dir)).unwrap();
+    machine.set_unmounted(Some(Path::new(idle)));
+    settle(&machine, &store);
+    let report = store.inspect().unwrap().redundancy;
+    assert_eq!(report.protection, Protection::Degraded);
+    assert!(report.remaining_segments > 0 && report.blocked.is_some(), "{report:?}");
+    assert_ne!(paths(), before);
+    check(&store, 0..COUNT);
+    machine.end_faults();
+    settle(&machine, &store);
+    assert_eq!(paths(), before);
+    assert_protected(&machine.mem, &store);
+}
+
+#[test]
+fn protection_returns_without_a_person_so_that_a_second_disk_may_die() {
+    for first in DIRS {
+        let (machine, store) = filled(mirrored());
+        machine.shut_down(Path::new(first));
+        settle(&machine, &store);
+        machine.clock.advance(GRACE_MS);
+        store.run(Task::Move).unwrap();
+        let report = store.inspect().unwrap().redundancy;
+        assert_eq!(report.protection, Protection::Rebuilding);
+        assert!(report.remaining_ms.is_some(), "{report:?}");
+        settle(&machine, &store);
+        assert_eq!(protection(&store), Protection::Protected);
+        store.close().unwrap();
+        for second in DIRS.into_iter().filter(|second| *second != first) {
+            let machine = restarted(&machine, machine.mem.kill());
+            machine.mem.lose(Path::new(first));
+            machine.mem.lose(Path::new(second));
+            let store = machine.open(options());
+            append(&store, COUNT..COUNT + 1);
+            check(&store, 0..COUNT + 1);
+        }
+    }
+}
+
+/// It lacks the records that were appended while its disk was away.
+#[test]
+fn an_outdated_mirror_never_becomes_the_end_of_the_log() {
+    let two = bare_options().directory("/d0").directory("/d1").segment_size(1 << 16);
+    let (machine, store) = filled(two.redundancy(Redundancy::Mirror));
+    let segment = store.segments().unwrap().remove(0).path;
+    let mirror = mirror_of(machine.mem.as_ref(), &segment);
+    machine.shut_down(&mount_of(&mirror));
+    append(&store, COUNT..COUNT + 3);
+    store.flush().unwrap();
+    let machine = restarted(&machine, machine.mem.kill());
+    machine.set_unmounted(Some(&mount_of(&segment)));
+    let store = machine.open(bare_options());
+    assert!(store.losses().unwrap().iter().any(|loss| loss.is_offline));
+    store.close().unwrap();
+    machine.end_faults();
+    check(&machine.open(bare_options()), 0..COUNT + 3);
+}
+
+#[test]
+fn flipped_bits_and_bad_sectors_heal_in_segments_and_in_mirrors() {
+    for (number, in_mirror, is_sector) in
+        (0..4).flat_map(|bits| [1, 5].map(|number| (number, bits & 1 == 1, bits & 2 == 2)))
+    {
+        println!("segment {number}, in its mirror: {in_mirror}, a sector: {is_sector}");
+        let (machine, store) = filled(mirrored());
+        let mut path = store.segments().unwrap().remove(number).path;
+        if in_mirror {
+            path = mirror_of(machine.mem.as_ref(), &path);
+        }
+        if is_sector {
+            let bad_sector = Some((path, 0));
+            let conditions =
+                Conditions { bad_sector, bad_sector_moves: true, ..Default::default() };
+            machine.disk.set_conditions(conditions);
+            check(&store, 0..COUNT);
+        } else {
+            machine.mem.flip(&path, 100, 1).unwrap();
+        }
+        store.scrub().unwrap();
+        settle(&machine, &store);
+        check(&store, 0..COUNT);
+        store.flush().unwrap();
+        assert_protected(&machine.mem, &store);
+        assert!(store.disks().unwrap().iter().all(|disk| disk.damaged.is_empty()));
+    }
+}
+
+#[test]
+fn what_a_reader_finds_is_healed_without_a_scrub() {
+    let (machine, store) = filled(mirrored());
+    machine.mem.flip(&store.segments().unwrap()[1].path, 100, 1).unwrap();
+    assert_eq!(survivors(&store).errors.len(), 1);
+    settle(&machine, &store);
+    check(&store, 0..COUNT);
+}
+
+#[test]
+fn an_opening_after_a_crash_heals_the_records_that_it_reads() {
+    let (machine, store) = filled(mirrored());
+    let machine = restarted(&machine, machine.mem.kill());
+    machine.mem.flip(&store.segments().unwrap()[2].path, 100, 1).unwrap();
+    check(&machine.open(options()), 0..COUNT);
+}
+
+#[test]
+fn a_repair_gives_up_no_record_that_a_mirror_has() {
+    let (machine, store) = filled(mirrored());
+    machine.mem.flip(&store.segments().unwrap()[1].path, 100, 1).unwrap();
+    store.close().unwrap();
+    let mut found = Verification::on(machine.mem.clone(), fixed_clock(), ROOT, &options()).unwrap();
+    found.run().unwrap();
+    let error = RepairPlan::of(&found).unwrap().apply().unwrap_err();
+    assert!(error.to_string().contains("spanlog scrub"), "{error}");
+}
+
+#[test]
+fn a_deleted_segment_is_replaced_by_its_mirror() {
+    for number in [0, 2, 5] {
+        let (machine, store) = filled(mirrored());
+        let path = store.segments().unwrap().remove(number).path;
+        store.close().unwrap();
+        machine.mem.lose(&path);
+        let store = machine.open(options());
+        check(&store, 0..COUNT);
+        settle(&machine, &store);
+        assert_protected(&machine.mem, &store);
+    }
+}
+
+#[test]
+fn existing_segments_follow_a_change_of_the_option() {
+    let (machine, store) = filled(options());
+    store.configure(&Options::new().redundancy(Redundancy::Mirror)).unwrap();
+    settle(&machine, &store);
+    assert_protected(&machine.mem, &store);
+    store.configure(&Options::new().redundancy(Redundancy::None)).unwrap();
+    settle(&machine, &store);
+    for dir in DIRS {
+        assert_eq!(machine.mem.stat(&Path::new(dir).join(".spanlog")).unwrap(), None);
+    }
+    check(&store, 0..COUNT);
+}
+
+#[test]
+fn retention_deletes_mirrors_with_their_segments() {
+    let (machine, store) = filled(mirrored());
+    assert_eq!(store.trim(Position::new(3 * 4096)).unwrap(), Position::new(3 * 4096));
+    assert_protected(&machine.mem, &store);
+}
+
+#[test]
+fn copies_stay_apart_through_a_drain_a_rebalancing_and_cold_disks() {
+    let (machine, store) = filled(mirrored().cold_after(Duration::from_secs(3600)));
+    store.drain("/d1").unwrap();
+    store.remove_directory("/d1").unwrap();
+    assert_eq!(files(machine.mem.as_ref(), Path::new("/d1")), []);
+    settle(&machine, &store);
+    assert_protected(&machine.mem, &store);
+    assert_eq!(store.drain("/d0").unwrap_err().kind(), ErrorKind::Invalid);
+
+    store.add_directory(&DirectoryOptions::new("/d1")).unwrap();
+    store.rebalance().unwrap();
+    assert!(store.segments().unwrap().iter().any(|segment| segment.path.starts_with("/d1")));
+    assert_protected(&machine.mem, &store);
+
+    for cold in ["/c0", "/c1"] {
+        machine.mem.set_capacity(Path::new(cold), 1 << 30);
+        store.add_directory(&DirectoryOptions::new(cold).role(Role::Cold)).unwrap();
+    }
+    machine.clock.advance(2 * 3_600_000);
+    settle(&machine, &store);
+    assert_protected(&machine.mem, &store);
+    let oldest = store.segments().unwrap().remove(0).path;
+    let mut mounts = [mount_of(&mirror_of(machine.mem.as_ref(), &oldest)), mount_of(&oldest)];
+    mounts.sort();
+    assert_eq!(mounts, [Path::new("/c0"), Path::new("/c1")]);
+    check(&store, 0..COUNT);
+}
+
+/// The room on the large disk is of no use once the small ones are full.
+#[test]
+fn unequal_disks_stay_protected_while_retention_makes_room() {
+    let machine = Machine::default();
+    for dir in &DIRS[1..] {
+        machine.mem.set_capacity(Path::new(dir), 1 << 20);
+    }
+    let store = machine.open(mirrored().segment_size(1 << 15));
+    for round in 0..100 {
+        append(&store, 100 * round..100 * (round + 1));
+        store.flush().unwrap();
+        machine.probe_after(&store, 11_000);
+        store.run(Task::Clean).unwrap();
+        assert_eq!(protection(&store), Protection::Protected, "round {round}");
+    }
+    assert!(store.watermarks().unwrap().start > Position::ZERO);
+}
+
+#[test]
+fn the_capacity_counts_the_mirrors() {
+    let machine = Machine::default();
+    let capacity = 8 << 20;
+    let store = machine.open(mirrored().segment_size(0).capacity(capacity));
+    for _ in 0..600 {
+        store.append(&spanlog::Message::new("t", 0, &[7; 20_000])).unwrap();
+        store.flush().unwrap();
+        assert!(store.inspect().unwrap().store_bytes <= capacity);
+    }
+    assert!(store.watermarks().unwrap().start > Position::ZERO);
+    assert_eq!(protection(&store), Protection::Protected);
+}
+
+#[test]
+fn a_rebuild_deletes_no_message_to_make_room() {
+    let machine = Machine::default();
+    for dir in DIRS {
+        machine.mem.set_capacity(Path::new(dir), 1 << 20);
+    }
+    let store = machine.open(mirrored().segment_size(1 << 15));
+    append(&store, 0..3400);
+    store.flush().unwrap();
+    assert_eq!(protection(&store), Protection::Protected);
+    machine.shut_down(Path::new("/d1"));
+    settle(&machine, &store);
+    machine.clock.advance(GRACE_MS);
+    for _ in 0..3 {
+        settle(&machine, &store);
+        store.run(Task::Clean).unwrap();
+    }
+    let report = store.inspect().unwrap().redundancy;
+    assert_eq!(report.protection, Protection::Degraded);
+    assert!(report.blocked.is_some(), "{report:?}");
+    check(&store, 0..3400);
+}
+
+#[test]
+fn a_truncation_is_not_undone_by_the_mirrors() {
+    let (machine, store) = filled(mirrored());
+    let end = store.watermarks().unwrap().appended;
+    append(&store, COUNT..2 * COUNT);
+    store.close().unwrap();
+    Store::truncate_on(machine.disk.clone(), ROOT, &options(), end).unwrap();
+    let store = machine.open(options());
+    check(&store, 0..COUNT);
+    settle(&machine, &store);
+    assert_protected(&machine.mem, &store);
+}
+
+#[test]
+fn the_record_of_valid_mirrors_survives_the_damage_of_any_copy() {
+    let (machine, store) = filled(mirrored());
+    store.close().unwrap();
+    machine.mem.flip(&Path::new(ROOT).join(".spanlog/mirrors"), 12, 1).unwrap();
+    machine.mem.lose(Path::new("/d0"));
+    let store = machine.open(options());
+    check(&store, 0..COUNT);
+}
+
+/// RocketMQ 4.9 refuses a log directory that has a subdirectory.
+#[test]
+fn mirrors_are_beside_a_directory_that_is_no_mount_point_and_are_destroyed_with_the_store() {
+    let directories = ["/d0/log", "/d1/log"].into_iter();
+    let given = directories.fold(bare_options(), Options::directory);
+    let (machine, store) = filled(given.clone().redundancy(Redundancy::Mirror));
+    assert_protected(&machine.mem, &store);
+    for dir in ["/d0/log", "/d1/log"] {
+        assert!(machine.mem.list(Path::new(dir)).unwrap().iter().all(|one| one.name.len() == 20));
+    }
+    store.close().unwrap();
+    Store::destroy_on(machine.disk.clone(), ROOT, &given).unwrap();
+    assert_eq!(files(machine.mem.as_ref(), Path::new("/")), []);
+}

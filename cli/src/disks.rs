@@ -54,8 +54,8 @@ that its usage exceeds:
 
 In JSON the output is one object: root, healthy, problems (kind, is_error, title, detail, remedies),
 from_owner, directories, root_disk, totals, files, topics, first_full (kind: capacity, root or
-directory; path), losses, refused (the reason, or null), retention_ms, delete_hours, moves, next
-(delete_count, start, decisions).";
+directory; path), losses, refused (the reason, or null), retention_ms, delete_hours, moves,
+redundancy, next (delete_count, start, decisions).";
 
 /// The arguments of `spanlog disks`.
 #[derive(Args, Debug)]

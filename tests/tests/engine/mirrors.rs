@@ -90,7 +90,7 @@ fn restarted(machine: &Machine, mem: MemDisk) -> Machine {
 
 #[test]
 fn a_flush_puts_each_record_on_two_disks() {
-    for durability in [Durability::Group, "async".parse().unwrap()] {
+    for durability in [Durability::Group, Options::new().durability] {
         let (machine, store) = filled(mirrored().durability(durability));
         assert_protected(&machine.mem.crash(&mut || false), &store);
         let files = store.inspect().unwrap().files;
@@ -275,8 +275,10 @@ fn flipped_bits_and_bad_sectors_heal_in_segments_and_in_mirrors() {
         } else {
             machine.mem.flip(&path, 100, 1).unwrap();
         }
+        println!("scrubbing");
         store.scrub().unwrap();
         settle(&machine, &store);
+        println!("{:?} {:?}", store.segments(), mirror_files(machine.mem.as_ref()));
         check(&store, 0..COUNT);
         store.flush().unwrap();
         assert_protected(&machine.mem, &store);

@@ -13,7 +13,7 @@ use crate::disk::EntryKind;
 use crate::error::Result;
 use crate::files::segment::name::{parse_segment_file, segment_name};
 use crate::files::segment::{Mirror, Segment, SegmentLocation, is_mirror};
-use crate::log::{LogState, MirrorGuard, review_folders};
+use crate::log::{LogState, MirrorGuard, clear_failure, review_folders};
 
 /// Returns true if the store has the option `redundancy`, or has had it.
 #[must_use]
@@ -117,7 +117,7 @@ fn promote(engine: &Engine, mirror: &Arc<Mirror>, stand_in: &Arc<Segment>) -> Re
     let base = stand_in.base();
     let registry = engine.directories.registry();
     let Some(row) = registry.find(stand_in.directory()) else { return Ok(()) };
-    if !drives.is_writable(row.id) || log.saved.has_failed_anywhere(base) {
+    if !drives.is_writable(row.id) {
         // The mover copies it instead.
         return Ok(());
     }
@@ -127,8 +127,9 @@ fn promote(engine: &Engine, mirror: &Arc<Mirror>, stand_in: &Arc<Segment>) -> Re
     // Its readers need no name then.
     let _map = stand_in.map();
     let path = row.path.join(segment_name(base));
-    let outcome = drives.rename_mirror(stand_in, &path);
     let renamed = engine.directories.segment(SegmentLocation { path, ..stand_in.location() });
+    clear_failure(log, &renamed)?;
+    let outcome = drives.rename_mirror(stand_in, renamed.path());
     if outcome.is_ok() || renamed.exists()? {
         MirrorGuard::new(log).forget(mirror);
         if !log.install(&renamed, Some(stand_in)) && base < log.start() {

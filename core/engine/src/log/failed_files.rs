@@ -69,6 +69,11 @@ pub(super) fn clear(log: &Log, copy: &Segment) -> std::result::Result<(), ClearE
     Ok(())
 }
 
+/// Like [`clear`], for a caller that has only one directory to choose from.
+pub(crate) fn clear_failure(log: &Log, copy: &Segment) -> Result<()> {
+    clear(log, copy).map_err(ClearError::into_error)
+}
+
 /// Returns true if the failed file of `base` in the directory `id` may have a prefix of the log.
 pub(super) fn has_prefix(log: &Log, id: u64, base: Position) -> bool {
     log.snapshot().prefix_at(base).is_some_and(|prefix| prefix.awaits(id))

@@ -17,7 +17,7 @@ use crate::files::segment::{
 use crate::log::Log;
 use crate::log::copy::{CopyError, CopyResult, SegmentCopy};
 use crate::log::examine::Examiner;
-use crate::log::failed_files::{self, ClearError};
+use crate::log::failed_files::clear_failure;
 use crate::log::sectors::{MAX_LOCATED_BYTES, SPOILED_HEAD, Sectors};
 
 /// How often bad sectors are read again after the rest is copied: at once, and then after pauses.
@@ -285,7 +285,7 @@ pub(super) fn link_and_install(
     old: Option<&Arc<Segment>>,
 ) -> Result<bool> {
     let drives = log.directories.drives();
-    failed_files::clear(log, new).map_err(ClearError::into_error)?;
+    clear_failure(log, new)?;
     if let Err(error) = drives.link_durably(new) {
         drives.remove_later(new.directory(), new.path(), Removal::Incomplete);
         return Err(error);

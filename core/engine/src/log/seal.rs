@@ -10,7 +10,7 @@ use crate::directory::{Directories, Limit};
 use crate::disk::{Disk, first_lost_byte};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
-use crate::log::failed_files::{self, ClearError};
+use crate::log::failed_files;
 use crate::log::recover::{CHUNK_BYTES, Scan, may_lack_write};
 use crate::log::salvage::{as_precaution, rewrite, salvage, truncate_log};
 use crate::log::{Log, SegmentCopy, write_and_compare};
@@ -101,7 +101,7 @@ pub(crate) fn seal_copy(
         copy_with_padding(directories, SegmentCopy::new(Arc::clone(old), Arc::clone(&new)), end)?;
         // Otherwise the old file would pass for the segment while its copy is offline.
         failed_files::mark(log, old, false)?;
-        failed_files::clear(log, &new).map_err(ClearError::into_error)?;
+        failed_files::clear_failure(log, &new)?;
         let list = SegmentList::new(vec![Arc::clone(old)]);
         let root = directories.root_disk();
         drives.call(old.directory(), move || save_rest(&list, end, (root.as_ref(), &dir)))?;

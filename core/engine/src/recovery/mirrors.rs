@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::base::offsets::Position;
 use crate::directory::{cut_missing, set_aside};
 use crate::disk::ok_unless_exhausted;
+use crate::disk::slots::Slots;
 use crate::error::Result;
 use crate::files::segment::name::segment_name;
 use crate::files::segment::{Mirror, Segment, SegmentList};
@@ -73,6 +74,14 @@ fn promote(survey: &Survey, mirror: &Mirror) -> Result<()> {
     let path = row.path.join(segment_name(file.base()));
     if disk.stat(&path)?.is_some() {
         set_aside(disk.as_ref(), &path)?;
+    }
+    // Otherwise the mirror would pass for that file, whose flush has failed.
+    if let Some(mut saved) = survey.watermarks.clone()
+        && saved.has_failed(row.id, file.base())
+        && saved.remove_failed(row.id, file.base(), file.len_bytes())
+    {
+        let (mut marks, _) = Slots::open_or_create(survey.disk.as_ref(), &survey.watermarks_path())?;
+        marks.write(&saved.encode())?;
     }
     directories.drives().rename_mirror(file, &path)?;
     log::warn!("the log continues in its mirror: {}", path.display());

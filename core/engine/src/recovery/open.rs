@@ -26,7 +26,7 @@ use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
 use crate::directory::{
     Directories, Fault, FoundMirrors, OldFiles, Registry, Removal, SavedWatermarks, apply_cuts,
-    check_present, check_two_disks, cut_missing, read_registry, with_reserve, write_registry,
+    check_present, check_two_disks, cut_missing, read_registry, save_manifests, with_reserve, write_registry,
 };
 use crate::disk::slots::Slots;
 use crate::disk::{
@@ -820,6 +820,8 @@ fn continue_mirrors(engine: &Engine, found: FoundMirrors, durable: Position) -> 
         engine.directories.probe();
         open_mirrors(&engine.log, found, durable);
         review_directories(engine, &engine.directories.begin_change()?);
+        // Only the options in them tell a new root that there are mirrors.
+        save_manifests(&engine.directories);
     }
     Ok(())
 }

@@ -118,8 +118,6 @@ fn targets(
             && row.device != home.device
             && !avoided.contains(&row.id)
             && directories.drives().is_ready(row.id)
-            // The mirror could not take the place of its segment there.
-            && !guard.log.saved.has_failed(row.id, segment.base())
     });
     // In proportion to the free space, so that unequal disks fill up together, and so that the
     // mirrors of one disk are on all others.

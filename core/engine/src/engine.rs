@@ -62,7 +62,8 @@ use crate::record::{Encoding, UniqueIds};
 /// 4. Indexing: the turn of `indexed`, `Indexer::state`, `KeyIndex::active`, then `KeyIndex::files`
 ///    or `IndexFile::slots`.
 /// 5. Flushing: the turn of `flushed`, the `Flusher`'s `Log::flushing`, the `Appender`'s
-///    `Log::tail`, `Log::started`, `Acks::state`. Never flush while you hold `tail`.
+///    `Log::tail`, `Mirrors::state`, `Log::started`, `Acks::state`. Never flush while you hold
+///    `tail`.
 /// 6. Saved progress: `Ceilings::state`, `Lineage::saved`, or `WatermarksFile::file` and
 ///    `WatermarksFile::content`.
 /// 7. Directories: `Drives::writing_manifests`, `SavedOptions::file`, `Directories::probing`,

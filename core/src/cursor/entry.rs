@@ -378,7 +378,7 @@ impl Entry {
     /// `Closed`, or any error of the disk. The call may be repeated.
     pub fn flush(&self) -> Result<()> {
         self.save(&mut self.state())?;
-        self.journal.flush()
+        self.journal.flush_everywhere()
     }
 
     /// Like [`Entry::flush`], and waits for followers.

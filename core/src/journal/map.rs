@@ -12,7 +12,7 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::directory::{BoundedRoot, OptionChange};
 #[cfg(feature = "replication")]
 use spanlog_engine::disk::random_number;
-use spanlog_engine::engine::append::log_changes;
+use spanlog_engine::engine::append::{log_changes, mirror_changes};
 use spanlog_engine::engine::changes::{Changes, JOURNAL_TOPIC};
 use spanlog_engine::engine::deletions::{begin_forgetting, end_forgetting, keep_remaining};
 use spanlog_engine::engine::expirations::save_expirations;
@@ -437,11 +437,17 @@ impl Journal {
         let term = engine.log().acks().term();
         self.flush()?;
         if !engine.log().acks().are_required() {
-            return Ok(());
+            return mirror_changes(engine);
         }
         self.check_leading()?;
         log_changes(engine)?;
         engine.confirm_appended(term)
+    }
+
+    /// Like [`Journal::flush`], and makes the changes durable in the mirrors of the log too.
+    pub fn flush_everywhere(&self) -> Result<()> {
+        self.flush()?;
+        mirror_changes(&self.engine)
     }
 
     /// Like [`Journal::flush`], and sends the changes to followers without waiting for them.

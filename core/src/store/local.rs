@@ -12,7 +12,6 @@ use spanlog_engine::engine::backfill::{advance_backfill, finish_backfill, is_bac
 use spanlog_engine::engine::background::{
     Next, Step, Workers, checkpoint_step, flush_step, index_step, prepare_step, probe_step,
 };
-use spanlog_engine::engine::stand_ins::uses_mirrors;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{ACKNOWLEDGED, LOCK, private_dir, with_remedy};
 use spanlog_engine::log::end_incomplete_segment;
@@ -364,9 +363,7 @@ impl LocalStore {
                 let mut probe = probe_step(Arc::clone(&engine));
                 Box::new(move |now_ms| {
                     let next = probe(now_ms);
-                    if uses_mirrors(&engine) {
-                        mover.notifier.notify_always();
-                    }
+                    mover.wake_for_mirrors();
                     let version = engine.losses_version();
                     // Messages that consumers have skipped may be readable again.
                     if seen != version && cursors.try_wake_all() {

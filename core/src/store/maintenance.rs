@@ -26,7 +26,10 @@ impl LocalStore {
         let log = self.engine.log();
         log.left_behind().flush_and_report(|| {
             log.flush_to(log.appended())?;
-            if self.journal.is_usable() { self.journal.flush() } else { self.engine.check_open() }
+            if !self.journal.is_usable() {
+                return self.engine.check_open();
+            }
+            self.journal.flush_everywhere()
         })
     }
 

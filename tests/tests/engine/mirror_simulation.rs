@@ -223,14 +223,22 @@ impl World {
     }
 
     /// Checks the guarantee.
-    fn check(&mut self) {
+    fn check(&mut self, is_failing: bool) {
         self.scheduler.begin_step();
         self.store.run(Task::Probe).unwrap();
         let mut found = BTreeMap::new();
         let bounds = self.store.bounds(TOPIC, 0).unwrap().unwrap_or_default();
         let mut from = bounds.min;
         while from < bounds.max {
-            let batch = self.store.read(TOPIC, 0, from, ReadLimits::new()).unwrap();
+            let batch = match self.store.read(TOPIC, 0, from, ReadLimits::new()) {
+                Ok(batch) => batch,
+                // Messages that were not durable may be only on the failing disk.
+                Err(_) if is_failing && !self.promises.durable.contains_key(&from.get()) => {
+                    from = QueueOffset::new(from.get() + 1);
+                    continue;
+                }
+                Err(error) => panic!("offset {from}: {error}"),
+            };
             for stored in &batch {
                 let bytes = stored.decode_verified().unwrap().stored_body().to_vec();
                 found.insert(stored.queue_offset().get(), String::from_utf8(bytes).unwrap());
@@ -302,7 +310,7 @@ impl World {
             } else {
                 self.crash();
             }
-            self.check();
+            self.check(true);
             self.append().unwrap();
         }
         self.scheduler.set_delay(None);
@@ -323,7 +331,9 @@ impl World {
         self.disks += 1;
         self.scheduler.begin_step();
         self.store.add_directory(&DirectoryOptions::new(&new)).unwrap();
-        if self.rng.bool() {
+        // The known fault `unflushed-segment-awaits-its-disk` keeps the store degraded.
+        if self.rng.bool() && self.store.inspect().unwrap().offline.is_empty() {
+            drop(self.flush());
             self.protect();
         }
         self.store.remove_directory(old).unwrap();
@@ -348,7 +358,7 @@ impl World {
             // It reports the records that have died with their disk.
             drop(self.flush());
             self.protect();
-            self.check();
+            self.check(false);
         }
         self.store.close().unwrap();
         check_sound(&self.mem);

@@ -96,6 +96,7 @@ pub(crate) use manifest::{
     void_ceilings, with_logged,
 };
 pub(crate) use mirrors::{FoundMirrors, MirrorFolder, has_shape};
+pub(crate) use moving::keep_old_mirror;
 pub(crate) use moving::OldFiles;
 pub(crate) use prefixes::read_marker;
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};

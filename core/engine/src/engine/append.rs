@@ -21,11 +21,12 @@ use crate::engine::Engine;
 use crate::engine::background::{PREPARE_STEP_BYTES, limit_new_queues};
 use crate::engine::ceilings::raise_ceiling;
 use crate::engine::changes::{JOURNAL_TOPIC, NOTICE_QUEUE};
+use crate::options::Redundancy;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{QueueRef, is_removed};
 use crate::index::indexer::RecordInfo;
 use crate::index::key_index::{hash_message, hash_topic};
-use crate::log::{Appender, Purpose, Term};
+use crate::log::{is_replicated, Appender, Purpose, Term};
 use crate::record::{
     DELAY_TOPIC, Encoding, Message, MessageView, Stamp, UniqueId, check_topic, checked_bytes,
     stamp, stamp_checksum, stamp_fields, sys_flag, write_record,
@@ -291,6 +292,24 @@ pub fn log_changes(engine: &Engine) -> Result<()> {
     }
     engine.log.admit(Purpose::Changes)?;
     engine.unlogged.log(Purpose::Changes)
+}
+
+/// Makes the changes durable in a log with mirrors, so that they survive the disk of the root.
+///
+/// # Errors
+/// Those of a flush. A log that takes no records is not an error: the root has the changes.
+pub fn mirror_changes(engine: &Engine) -> Result<()> {
+    if engine.policy().redundancy == Redundancy::None
+        || engine.options.read_only
+        || is_replicated(&engine.log)
+    {
+        return Ok(());
+    }
+    if let Err(error) = log_changes(engine) {
+        log::debug!("only the root has the latest changes: {error}");
+        return Ok(());
+    }
+    engine.log.flush_to(engine.log.appended())
 }
 
 /// Like [`log_changes`], for changes after which the record at `ended` is no longer needed.

@@ -77,6 +77,9 @@ pub(crate) fn review_directories(engine: &Engine, _change: &ChangeGuard<'_>) {
     }
     let snapshot = log.snapshot();
     for mirror in snapshot.mirrors().iter().filter(|mirror| snapshot.is_standing_in(mirror)) {
+        if engine.is_closed() {
+            return;
+        }
         let stand_in = snapshot.find(mirror.file.base()).expect("the mirror stands in");
         if let Err(error) = promote(engine, mirror, stand_in) {
             log::debug!("cannot make a mirror the file of its segment yet: {error}");
@@ -99,7 +102,10 @@ fn take_back_files(engine: &Engine, row: &Directory) -> Result<()> {
         }
         if base < log.start() && !expired.contains(&(row.id, found.path.clone())) {
             drives.remove_later(row.id, &found.path, Removal::Expired);
-        } else if let Some(stand_in) = log.snapshot().find(base).filter(|one| is_mirror(one))
+            continue;
+        }
+        let stand_in = log.snapshot().find(base).filter(|one| is_mirror(one)).cloned();
+        if let Some(stand_in) = &stand_in
             && !row.is_cut(base)
             && !log.saved.has_failed(row.id, base)
         {

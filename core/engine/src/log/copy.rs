@@ -18,28 +18,11 @@ use crate::directory::{Directories, Leaving};
 use crate::disk::File;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, Segment, SegmentList};
+use crate::log::copy_error::{CopyError, CopyResult};
 use crate::log::prefix::filler_ms;
 use crate::log::recover::CHUNK_BYTES;
 use crate::log::{Log, Scan, write_placeholder};
 use crate::record::is_padding;
-
-/// The side of a copy that has failed.
-#[derive(Debug)]
-pub(crate) enum CopyError {
-    /// The bytes of the segment cannot be read completely. Another target does not help.
-    Source(Error),
-    /// The directory of the copy has failed. Another one may work.
-    Target(Error),
-}
-
-impl CopyError {
-    pub(crate) fn into_error(self) -> Error {
-        let (Self::Source(error) | Self::Target(error)) = self;
-        error
-    }
-}
-
-pub(crate) type CopyResult<T> = std::result::Result<T, CopyError>;
 
 /// A copy of a segment that is not installed yet.
 #[derive(Debug)]

@@ -17,7 +17,8 @@ use crate::directory::Leaving;
 use crate::disk::{File, is_out_of_resources, lacks_space, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, Segment, used_bytes};
-use crate::log::copy::{CopyError, CopyResult, SegmentCopy};
+use crate::log::copy::SegmentCopy;
+use crate::log::copy_error::{CopyError, CopyResult};
 use crate::log::failed_files::{self, ClearError};
 use crate::log::prefix::first_cached_record;
 use crate::log::tail::{Staged, Tail, Writer};
@@ -198,7 +199,10 @@ impl Failover<'_> {
         let cached = source.call(move |segment| Ok(first_cached_record(segment, end)));
         let least = (self.durable_end() + 1).max(base + MIN_FILLER_BYTES);
         let end = cached.unwrap_or_default().into_iter().chain([end]).find(|&end| least <= end)?;
-        let durable_end = log.flushed().max(base);
+        // Until the first flush after a crash, a mirror knows better than the watermark.
+        let snapshot = log.snapshot();
+        let mirrored = snapshot.mirrors_at(base).iter().map(|mirror| mirror.end().min(end));
+        let durable_end = mirrored.fold(log.flushed().max(base), Position::max);
         Some(Prefix { durable_end, ..Prefix::offline(base..end, Some(segment.directory())) })
     }
 

@@ -182,7 +182,9 @@ impl Flusher<'_> {
             log.status.check_not(LogState::Poisoned)?;
         }
         log.suspect_tail.store(false, Ordering::Relaxed);
-        finish_mirrors(log, extent.end, extent.staged)?;
+        while let Some(unreadable) = finish_mirrors(log, extent.end, extent.staged)? {
+            fail_over(log, &unreadable.segment, extent, MoveReason::Failed(unreadable.cause))?;
+        }
         log.ceilings.flush()?;
         log.flushed.publish(extent.end);
         log.acks.note_flushed();

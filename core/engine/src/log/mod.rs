@@ -31,6 +31,7 @@ mod appender;
 mod ceilings;
 mod commit_log;
 mod copy;
+mod copy_error;
 mod damage;
 mod evacuate;
 mod examine;
@@ -86,7 +87,8 @@ pub use watermarks_file::WatermarksFile;
 pub(crate) use appender::Appender;
 pub(crate) use ceilings::{Ceiling, WrittenBy};
 pub(crate) use commit_log::Recovered;
-pub(crate) use copy::{CopyError, CopyResult, SegmentCopy, write_and_compare};
+pub(crate) use copy::{SegmentCopy, write_and_compare};
+pub(crate) use copy_error::{CopyError, CopyResult};
 pub(crate) use damage::{MAX_PAUSE_MS, REST_FACTOR, Witness};
 pub(crate) use evacuate::leave_slow_disk;
 pub(crate) use examine::{

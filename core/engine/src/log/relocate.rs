@@ -15,7 +15,8 @@ use crate::files::segment::{
     Segment, SegmentList, SegmentLocation, increment_end, is_mirror, used_bytes,
 };
 use crate::log::Log;
-use crate::log::copy::{CopyError, CopyResult, SegmentCopy};
+use crate::log::copy::SegmentCopy;
+use crate::log::copy_error::{CopyError, CopyResult};
 use crate::log::examine::Examiner;
 use crate::log::failed_files::clear_failure;
 use crate::log::sectors::{MAX_LOCATED_BYTES, SPOILED_HEAD, Sectors};

@@ -20,6 +20,7 @@ use crate::disk::Deadline;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step, sleep};
 use crate::engine::damage::{load_damage, review_damage, save_damage};
+use crate::engine::losses::offline_gaps;
 use crate::engine::stand_ins::{reload_mirrors, uses_mirrors};
 use crate::engine::torn::take_back_prefix;
 use crate::error::{Error, ErrorKind, Result};
@@ -196,8 +197,27 @@ impl Mover {
             log::debug!("cannot list the mirrors again: {error}");
         }
         let layout = Layout::of(engine);
-        let is_moving = self.report().remaining_segments > 0;
-        report_redundancy(engine, &layout, &mut self.schedule.lock().rebuild, is_moving)
+        let has_gaps = !offline_gaps(engine).is_empty();
+        let is_moving = self.moves_stand_ins();
+        let progress = &mut self.schedule.lock().rebuild;
+        report_redundancy(engine, &layout, progress, is_moving, has_gaps)
+    }
+
+    /// Returns true if segments are being copied from their mirrors.
+    fn moves_stand_ins(&self) -> bool {
+        let snapshot = self.engine.log.snapshot();
+        let schedule = self.schedule.lock();
+        let mut moves = schedule.current.iter().chain(&schedule.required);
+        moves.any(|planned| snapshot.find(planned.base).is_some_and(|one| is_mirror(one)))
+    }
+
+    /// Wakes the step if mirrors have to be built or used. Otherwise an idle store lets it rest.
+    pub fn wake_for_mirrors(&self) {
+        let engine = &self.engine;
+        let has_trouble = || !engine.has_calm_disks() || !engine.log.damage.ranges().is_empty();
+        if uses_mirrors(engine) && (has_trouble() || Layout::of(engine).is_degraded()) {
+            self.notifier.notify_always();
+        }
     }
 
     /// Checks that the other directories have room for all segments of `directory`. If they have
@@ -253,15 +273,24 @@ impl Mover {
     /// Returns true if no move of a rebalancing is left.
     ///
     /// # Errors
-    /// The failure of a move, if the disks are still uneven.
+    /// The failure of a move, if the disks are still uneven, or why segments stay unprotected.
     pub fn is_rebalanced(&self) -> Result<bool> {
+        if self.moves_stand_ins() {
+            return Ok(false);
+        }
         let schedule = self.schedule.lock();
         let is_moving = schedule.current.is_some() || !schedule.rebalancing.is_empty();
         if schedule.is_outdated || is_moving || schedule.rebuild.is_busy {
             return Ok(false);
         }
         let failure = schedule.failure.as_ref().map(Error::duplicate);
+        let blocked = schedule.rebuild.blocked.as_ref().map(Error::duplicate);
         drop(schedule);
+        if let Some(error) = blocked
+            && Layout::of(&self.engine).is_degraded()
+        {
+            return Err(error);
+        }
         match failure {
             Some(error) if !self.plan_rebalance().is_empty() => Err(error),
             _ => Ok(true),
@@ -349,7 +378,12 @@ impl Mover {
         self.plan_if_due(work, now_ms);
         if uses_mirrors(&self.engine) {
             let copied = work.rebuild.step(&self.engine, step_bytes);
-            work.rebuild.publish(&self.engine, &mut self.schedule.lock().rebuild);
+            let blocked = work.rebuild.why_blocked(&self.engine);
+            let blocked = blocked.or_else(|| work.failure.as_ref().map(Error::duplicate));
+            let mut schedule = self.schedule.lock();
+            schedule.rebuild.is_busy = work.rebuild.is_busy();
+            schedule.rebuild.blocked = blocked;
+            drop(schedule);
             if let Some(bytes) = copied {
                 return pause_after(now_ms, bytes, rate);
             }
@@ -430,7 +464,7 @@ impl Mover {
         let snapshot = self.engine.log.snapshot();
         let mut segments = self.finished(&snapshot).to_vec();
         segments.retain(|one| is_mirror(one) && !work.failed_segments.contains(&one.base()));
-        if work.rebuild.awaited(&self.engine).is_some() {
+        if segments.is_empty() || work.rebuild.awaited(&self.engine).is_some() {
             return Vec::new();
         }
         let mut directories = self.engine.directories.all();

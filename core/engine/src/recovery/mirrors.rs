@@ -31,7 +31,7 @@ pub(super) fn complete_from_mirrors(survey: &Survey) -> Result<bool> {
         return Ok(false);
     }
     let Some(end) = ok_unless_exhausted(merge_records(survey))? else { return Ok(false) };
-    let is_next = partial.first().is_some_and(|mirror| mirror.file.end() == end);
+    let is_next = partial.first().is_some_and(|mirror| mirror.file.end() <= end);
     if is_next && survey.snapshot.find(end).is_none() && survey.partial {
         return create_next(survey, end);
     }

@@ -242,7 +242,13 @@ fn add_mirrors(survey: &mut Survey, start: Position) {
     let Some(found) = &mut survey.mirrors else { return };
     let registry = survey.directories.registry();
     let len = registry.segment_len;
-    let last = survey.offset_table.as_ref().and_then(|table| table.last);
+    let mut last = survey.offset_table.as_ref().and_then(|table| table.last);
+    // The writer may have saved both files between the two reads.
+    if survey.options.read_only
+        && let Ok(Some(bytes)) = survey.disk.read(&private_dir(&survey.root).join(OFFSET_TABLE))
+    {
+        last = OffsetTable::decode(&bytes).and_then(|table| table.last);
+    }
     if last.is_some_and(|(_, store_ms)| store_ms < survey.rocketmq.log_time_ms) {
         // A broker has continued the log, and knows no mirrors.
         found.validity.void_all(Position::new(flushed.get().saturating_sub(BROKER_SEGMENTS * len)));

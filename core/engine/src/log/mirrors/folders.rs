@@ -4,16 +4,17 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::guard::MirrorGuard;
+use super::guard::{MirrorGuard, lacks_records};
 use super::state::OpenMirror;
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
 use crate::directory::{
-    FoundMirrors, MirrorFolder, has_shape, remove_mirrors, remove_unnamed_files,
+    FoundMirrors, MirrorFolder, has_shape, keep_old_mirror, remove_mirrors, remove_unnamed_files,
 };
 use crate::disk::Access;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Mirror, MirrorKind, SegmentLocation};
+use crate::log::prefix::end_of_records;
 use crate::log::{Log, LogState};
 use crate::options::Redundancy;
 
@@ -35,10 +36,15 @@ pub(crate) fn open_mirrors(log: &Log, found: FoundMirrors, flushed: Position) {
     let snapshot = log.snapshot();
     for mirror in snapshot.mirrors() {
         let file = &mirror.file;
-        let is_past_end = if mirror.is_complete() { end < file.end() } else { end < file.base() };
-        if is_past_end && knows_end && !snapshot.is_standing_in(mirror) {
+        let has_segment = snapshot.find(file.base()).is_some();
+        let reaches_end = end < file.end() && knows_end && !snapshot.is_standing_in(mirror);
+        let is_past_end = mirror.is_complete() || end < file.base() || !has_segment;
+        if reaches_end && file.covers(end) && mirror.has_record_at(end) {
+            // Recovery could not put that record into the segment.
+            guard.set_aside(mirror);
+        } else if reaches_end && is_past_end {
             guard.discard(mirror);
-        } else if !mirror.is_complete() && snapshot.find(file.base()).is_some() {
+        } else if !mirror.is_complete() && has_segment {
             match reopen(log, mirror, durable) {
                 Ok(open) => guard.state.open.push(open),
                 Err(error) => {
@@ -67,12 +73,13 @@ fn reopen(log: &Log, mirror: &Arc<Mirror>, durable: Position) -> Result<OpenMirr
         let file = disk.open(&path, Access::Write)?;
         if rest < file.len_bytes() {
             file.zero(rest, file.len_bytes())?;
-            file.sync()?;
         }
+        file.sync()?;
         Ok(file)
     })?;
     let copied = durable.clamp(range.start, range.end);
-    mirror.set_end(copied);
+    let inherited = copied..range.start + rest;
+    mirror.set_end(end_of_records(&log.directories, &mirror.file, inherited)?);
     let named = Some(Arc::clone(mirror));
     Ok(OpenMirror { range, directory, folder, file, copied, named, running: None })
 }
@@ -168,8 +175,8 @@ fn remove_void(log: &Log, found: &SegmentLocation) -> Result<()> {
         return Err(Error::new(ErrorKind::Offline, text).at(&found.path));
     }
     // The healer compares its records with the indexes.
-    if used.is_none() && (log.start()..log.appended()).contains(&found.base) {
-        return drives.keep_old_mirror(found);
+    if lacks_records(log, found.base) {
+        return keep_old_mirror(drives, found);
     }
     drives.remove_path(found.directory, &found.path)
 }
@@ -210,11 +217,12 @@ fn validate(log: &Log, emptied: &[(Directory, Position)], is_on: bool) -> Result
     if raised.is_empty() {
         return guard.save();
     }
-    guard.state.refused = None;
     let written = guard.write_validity();
     // A directory has to have the record itself, because any other one may die.
     for (id, valid_end) in raised {
-        if !written.as_ref().is_ok_and(|ids| ids.contains(&id)) {
+        if written.as_ref().is_ok_and(|ids| ids.contains(&id)) {
+            guard.state.refused = None;
+        } else {
             guard.state.validity.void(id, valid_end);
         }
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::state::{OpenMirror, State};
 use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
+use crate::directory::keep_old_mirror;
 use crate::error::Result;
 use crate::files::segment::Mirror;
 use crate::log::Log;
@@ -68,8 +69,22 @@ impl<'a> MirrorGuard<'a> {
 
     /// Removes a mirror that must not be used again, or else voids it. That has to be saved.
     pub(super) fn discard(&mut self, mirror: &Arc<Mirror>) {
+        let file = &mirror.file;
+        if lacks_records(self.log, file.base()) {
+            return self.set_aside(mirror);
+        }
         self.forget(mirror);
-        self.remove_or_void(mirror.file.directory(), mirror.file.path(), mirror.file.base());
+        self.remove_or_void(file.directory(), file.path(), file.base());
+    }
+
+    /// Like [`MirrorGuard::discard`], for a mirror that may have the only copy of some records.
+    pub(super) fn set_aside(&mut self, mirror: &Arc<Mirror>) {
+        let drives = self.log.directories.drives();
+        let found = mirror.file.location();
+        self.forget(mirror);
+        if !drives.is_ready(found.directory) || keep_old_mirror(drives, &found).is_err() {
+            self.void(found.directory, found.base);
+        }
     }
 
     pub(super) fn remove_or_void(&mut self, id: u64, path: &Path, base: Position) {
@@ -116,6 +131,13 @@ impl<'a> MirrorGuard<'a> {
         *is_unsaved = false;
         Ok(written)
     }
+}
+
+/// Returns true if the segment at `base` belongs to the log, and all or some of it is missing.
+pub(super) fn lacks_records(log: &Log, base: Position) -> bool {
+    let snapshot = log.snapshot();
+    let is_whole = snapshot.find(base).is_some() && snapshot.prefix_at(base).is_none();
+    !is_whole && (log.start()..log.appended()).contains(&base)
 }
 
 /// Gives up the mirrors that have any of the `positions`, because the log gets other bytes there.

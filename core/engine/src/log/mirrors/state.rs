@@ -11,7 +11,7 @@ use crate::base::sync::Mutex;
 use crate::directory::{MirrorValidity, Pending};
 use crate::disk::File;
 use crate::files::segment::{Mirror, Segment};
-use crate::log::CopyResult;
+use crate::log::copy_error::CopyResult;
 
 /// That knowledge. Thread-safe.
 #[derive(Debug, Default)]

@@ -11,7 +11,8 @@ use crate::disk::{File, Presence, vanished};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Segment, used_bytes};
 use crate::log::Log;
-use crate::log::copy::{CopyError, CopyResult, write_used};
+use crate::log::copy::write_used;
+use crate::log::copy_error::{CopyError, CopyResult};
 use crate::log::prefix::replace_torn;
 use crate::log::recover::CHUNK_BYTES;
 use crate::log::tail::Staged;
@@ -136,20 +137,22 @@ impl OpenMirror {
     /// a file whose flush has failed may return wrong bytes, or none.
     ///
     /// # Errors
-    /// Those of either disk. The mirror must not be written again then.
-    pub(super) fn wait(&mut self) -> Result<()> {
+    /// Those of either disk. After one of its own, the mirror must not be written again.
+    pub(super) fn wait(&mut self) -> CopyResult<()> {
         let Some(Running { source, end, call }) = self.running.take() else { return Ok(()) };
-        let Some(outcome) = call.wait(call_limit(end.since(self.copied)), || true) else {
-            return Err(call.offline_error());
+        // The transfer itself may wait for one call to the disk of its source.
+        let limit = call_limit(end.since(self.copied)) + call_limit(0);
+        let Some(outcome) = call.wait(limit, || true) else {
+            return Err(CopyError::Target(call.offline_error()));
         };
-        match outcome? {
+        match outcome.map_err(CopyError::Target)? {
             Ok(()) if !source.is_moved() => self.copied = end,
             Ok(()) => {}
             Err(CopyError::Source(_)) if source.is_moved() => {}
-            Err(CopyError::Source(error)) => return Err(error),
+            Err(CopyError::Source(error)) => return Err(CopyError::Source(error)),
             Err(CopyError::Target(error)) => {
                 call.note_failure(&error);
-                return Err(error);
+                return Err(CopyError::Target(error));
             }
         }
         Ok(())
@@ -167,5 +170,5 @@ pub(crate) fn copy_to_mirror(
     end: Position,
 ) -> Result<()> {
     mirror.start(log, source, end, &[])?;
-    mirror.wait()
+    mirror.wait().map_err(CopyError::into_error)
 }

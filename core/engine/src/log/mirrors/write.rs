@@ -18,6 +18,7 @@ use crate::files::segment::{
     Mirror, MirrorKind, Segment, SegmentList, SegmentLocation, create_segment_file,
 };
 use crate::log::Log;
+use crate::log::copy_error::CopyError;
 use crate::log::tail::Staged;
 use crate::options::{Placement, Redundancy, Role};
 
@@ -28,6 +29,14 @@ pub(crate) enum Room {
     BelowForce,
     /// Any disk with room will do, because the records are new.
     Any,
+}
+
+/// A segment that cannot be read. Its mirror may have the only copy of its durable bytes, so it is
+/// the segment that has to give way.
+#[derive(Debug)]
+pub(crate) struct Unreadable {
+    pub(crate) segment: Arc<Segment>,
+    pub(crate) cause: Error,
 }
 
 /// Starts to write the bytes before `end` to the mirrors. The last ones may be `staged`. Requires:
@@ -43,15 +52,15 @@ pub(crate) fn start_mirrors(log: &Log, end: Position, staged: &Staged) -> Result
     Writer::new(log, end, staged).start()
 }
 
-/// Returns once each valid mirror has those bytes durably. Requires: the segments have, and the
-/// flush lock is held.
+/// Returns `None` once each valid mirror has those bytes durably. Requires: the segments have, and
+/// the flush lock is held.
 ///
 /// # Errors
 /// A lack of process resources, or that of the root if no disk can record which mirrors are void.
 #[inline]
-pub(crate) fn finish_mirrors(log: &Log, end: Position, staged: &Staged) -> Result<()> {
+pub(crate) fn finish_mirrors(log: &Log, end: Position, staged: &Staged) -> Result<Option<Unreadable>> {
     if !log.mirrors.is_used() {
-        return Ok(());
+        return Ok(None);
     }
     Writer::new(log, end, staged).finish()
 }
@@ -59,7 +68,7 @@ pub(crate) fn finish_mirrors(log: &Log, end: Position, staged: &Staged) -> Resul
 /// Does that for what is durable already.
 pub(crate) fn update_mirrors(log: &Log) -> Result<()> {
     let _flusher = log.flusher();
-    finish_mirrors(log, log.flushed(), &[])
+    finish_mirrors(log, log.flushed(), &[])?.map_or(Ok(()), |unreadable| Err(unreadable.cause))
 }
 
 /// Gives `mirror` the rest of the durable bytes of `source` and a name, and has flushes write it.
@@ -77,8 +86,17 @@ pub(crate) fn adopt_mirror(
         log.directories.drives().close_unnamed(mirror.directory, mirror.file);
         return Ok(false);
     }
+    // Its predecessor there has the name that it gets, and must not rename it later.
+    for old in writer.segments.mirrors_at(source.base()) {
+        if !old.is_complete() && old.file.directory() == mirror.directory {
+            writer.guard.discard(old);
+        }
+    }
+    writer.guard.close_where(|old| old.range == mirror.range && old.directory == mirror.directory);
     writer.guard.state.open.push(mirror);
-    writer.finish()?;
+    if let Some(unreadable) = writer.finish()? {
+        return Err(unreadable.cause);
+    }
     writer.failure.map_or(Ok(true), Err)
 }
 
@@ -179,12 +197,13 @@ struct Writer<'a> {
     failed: Vec<u64>,
     /// The last such failure.
     failure: Option<Error>,
+    unreadable: Option<Unreadable>,
 }
 
 impl<'a> Writer<'a> {
     fn new(log: &'a Log, end: Position, staged: &'a Staged) -> Self {
         let guard = MirrorGuard::new(log);
-        Self { guard, segments: log.snapshot(), end, staged, failed: Vec::new(), failure: None }
+        Self { guard, segments: log.snapshot(), end, staged, failed: Vec::new(), failure: None, unreadable: None }
     }
 
     fn start(&mut self) -> Result<()> {
@@ -200,18 +219,21 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn finish(&mut self) -> Result<()> {
+    fn finish(&mut self) -> Result<Option<Unreadable>> {
         loop {
             let failures = self.failed.len();
             self.start()?;
             self.for_each(Self::catch_up);
+            if self.unreadable.is_some() {
+                return Ok(self.unreadable.take());
+            }
             // The later segment first. So a partial mirror exists at any time, and none is followed
             // by a durable record.
             self.guard.state.open.sort_by_key(|open| Reverse(open.range.start));
             self.for_each(Self::name);
             self.guard.close_where(|open| open.named.as_ref().is_some_and(|one| one.is_complete()));
             if self.failed.len() == failures {
-                return self.guard.save();
+                return self.guard.save().map(|()| None);
             }
         }
     }
@@ -289,7 +311,7 @@ impl<'a> Writer<'a> {
             let is_due = base <= self.end || self.ahead(segment) > base;
             let has_mirror = self.guard.state.open.iter().any(|open| open.range.start == base)
                 || log.snapshot().mirrors_at(base).iter().any(|mirror| mirror.is_complete());
-            let is_left = flushed.since(base) > most || self.guard.state.refused == Some(base);
+            let is_left = flushed.since(base) > most || self.guard.state.refused >= Some(base);
             if !is_due || has_mirror || is_left || self.lacks_prefix(base) {
                 continue;
             }
@@ -317,7 +339,15 @@ impl<'a> Writer<'a> {
                 log.damage.notifier.notify_always();
                 open.start(log, self.source(open)?, end, self.staged)?;
             }
-            open.wait()?;
+            match open.wait() {
+                Ok(()) => {}
+                Err(CopyError::Source(cause)) if open.named.is_some() => {
+                    let segment = Arc::clone(self.source(open)?);
+                    self.unreadable = Some(Unreadable { segment, cause });
+                    break;
+                }
+                Err(error) => return Err(error.into_error()),
+            }
         }
         Ok(())
     }
@@ -330,6 +360,10 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         let source = Arc::clone(self.source(open)?);
+        let is_writer = || log.directories.registry().find(open.directory).is_some_and(Directory::is_writer);
+        if open.named.is_none() && !is_writer() {
+            return Err(Error::new(ErrorKind::Gone, "the directory takes no further files"));
+        }
         let is_whole = open.range.end <= self.end;
         let kind = if is_whole { MirrorKind::Complete } else { MirrorKind::Partial };
         if open.named.is_none() || is_whole {

@@ -36,6 +36,11 @@ impl Layout {
         self.segments.overlapping(Position::ZERO..self.flushed + 1)
     }
 
+    /// Returns true if some durable bytes lack their second copy.
+    pub(crate) fn is_degraded(&self) -> bool {
+        self.is_on && self.durable().iter().any(|segment| !self.is_protected(segment))
+    }
+
     /// Returns true if no single disk has the only copy of a durable byte of `segment`.
     pub(super) fn is_protected(&self, segment: &Segment) -> bool {
         let mut mirrors = self.segments.mirrors_at(segment.base()).iter();
@@ -55,19 +60,19 @@ impl Layout {
     /// Returns the mirror that `segment` should keep, if it has one.
     pub(super) fn best_mirror(&self, segment: &Segment) -> Option<&Arc<Mirror>> {
         let mut mirrors = self.segments.mirrors_at(segment.base()).iter();
-        mirrors.find(|mirror| self.protects(mirror, segment) && !self.must_leave(mirror, segment))
+        mirrors.find(|mirror| self.protects(mirror, segment) && !self.must_leave(mirror.file.directory(), segment))
     }
 
-    /// Returns true if the roles of the directories want a mirror elsewhere.
-    fn must_leave(&self, mirror: &Mirror, segment: &Segment) -> bool {
+    /// Returns true if the roles of the directories want no mirror of `segment` in the directory `id`.
+    pub(super) fn must_leave(&self, id: u64, segment: &Segment) -> bool {
         let home = &self.rows[&segment.directory()];
         let takes_it = |row: &Directory| {
             let is_apart = row.role == Role::Cold && row.device != home.device;
             is_apart && row.is_writer() && row.has_room(segment.allocated_bytes())
         };
-        match self.rows[&mirror.file.directory()].role {
-            Role::Draining => true,
-            Role::ReadWrite => home.role == Role::Cold && self.rows.values().any(takes_it),
+        match self.rows.get(&id).map(|row| row.role) {
+            Some(Role::Draining) => true,
+            Some(Role::ReadWrite) => home.role == Role::Cold && self.rows.values().any(takes_it),
             _ => false,
         }
     }
@@ -86,7 +91,8 @@ impl Layout {
     pub(super) fn is_surplus(&self, mirror: &Arc<Mirror>) -> bool {
         let Some((segment, _)) = self.segments.file_at(mirror.file.base()) else { return false };
         let is_readable = self.rows.get(&segment.directory()).is_some_and(Directory::is_online);
-        if !is_readable || is_mirror(segment) {
+        let lacks_prefix = self.segments.prefix_at(segment.base()).is_some();
+        if !is_readable || lacks_prefix || is_mirror(segment) {
             return false;
         }
         !self.is_on || self.best_mirror(segment).is_some_and(|best| !Arc::ptr_eq(best, mirror))

@@ -72,6 +72,7 @@ impl Rebuild {
         review_directories(engine, &change);
         drop(change);
         if engine.log.status.is(LogState::EndMissing) || engine.log.status.is(LogState::Poisoned) {
+            *self = Self::default();
             return;
         }
         self.refused.clear();
@@ -195,7 +196,13 @@ impl Rebuild {
             let room = if layout.flushed < source.end() { Room::Any } else { Room::BelowForce };
             let created = check_capacity(engine, room)
                 .and_then(|()| create_mirror(&engine.log, source, room, &self.failed_targets));
+            let is_useless = |id| layout.is_protected(source) && layout.must_leave(id, source);
             match created {
+                Ok(mirror) if is_useless(mirror.directory) => {
+                    engine.directories.drives().close_unnamed(mirror.directory, mirror.file);
+                    self.refused.insert(source.directory());
+                    self.note_no_room();
+                }
                 Ok(mirror) => {
                     return Some(NewMirror { source: Arc::clone(source), rewrites, mirror });
                 }
@@ -208,15 +215,14 @@ impl Rebuild {
         None
     }
 
-    /// Updates what others know.
-    pub(crate) fn publish(&self, engine: &Engine, progress: &mut Progress) {
-        progress.is_busy = self.is_busy();
-        progress.blocked = self.failure.as_ref().map(Error::duplicate);
+    /// Returns why segments stay unprotected, if that is known.
+    pub(crate) fn why_blocked(&self, engine: &Engine) -> Option<Error> {
         let registry = engine.directories.registry();
         if let Some(row) = self.awaited(engine).and_then(|id| registry.find(id)) {
             let text = "waiting a minute for the directory to return";
-            progress.blocked = Some(Error::new(ErrorKind::Offline, text).at(&row.path));
+            return Some(Error::new(ErrorKind::Offline, text).at(&row.path));
         }
+        self.failure.as_ref().map(Error::duplicate)
     }
 }
 

@@ -6,7 +6,6 @@ use super::layout::Layout;
 use super::rebuild::Progress;
 use crate::choices;
 use crate::engine::Engine;
-use crate::engine::losses::offline_gaps;
 
 /// Whether a store would survive the loss of any one disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,19 +45,21 @@ pub struct RedundancyReport {
     pub blocked: Option<String>,
 }
 
-/// Returns the report for a `layout`. `is_moving` is true if segments are being rebuilt by moves.
+/// Returns the report for a `layout`. `is_moving` is true if segments are being rebuilt by moves,
+/// and `has_gaps` if parts of the log are offline.
 pub(crate) fn report_redundancy(
     engine: &Engine,
     layout: &Layout,
     progress: &mut Progress,
     is_moving: bool,
+    has_gaps: bool,
 ) -> RedundancyReport {
     let mut report = RedundancyReport::default();
     for segment in layout.durable().iter().filter(|one| layout.is_on && !layout.is_protected(one)) {
         report.remaining_segments += 1;
         report.remaining_bytes += segment.allocated_bytes();
     }
-    if !layout.is_on || report.remaining_segments == 0 && offline_gaps(engine).is_empty() {
+    if !layout.is_on || report.remaining_segments == 0 && !has_gaps {
         progress.began = None;
         report.protection = if layout.is_on { Protection::Protected } else { report.protection };
         return report;

@@ -368,11 +368,6 @@ impl World {
 #[test]
 fn no_single_disk_costs_a_durable_message() {
     for seed in seeds(300) {
-        if std::env::var("ALL").is_ok() {
-            let outcome = std::panic::catch_unwind(|| World::new(seed).run());
-            println!("RESULT {seed} {}", outcome.is_ok());
-            continue;
-        }
         World::new(seed).run();
     }
 }

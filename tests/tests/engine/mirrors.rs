@@ -275,10 +275,8 @@ fn flipped_bits_and_bad_sectors_heal_in_segments_and_in_mirrors() {
         } else {
             machine.mem.flip(&path, 100, 1).unwrap();
         }
-        println!("scrubbing");
         store.scrub().unwrap();
         settle(&machine, &store);
-        println!("{:?} {:?}", store.segments(), mirror_files(machine.mem.as_ref()));
         check(&store, 0..COUNT);
         store.flush().unwrap();
         assert_protected(&machine.mem, &store);

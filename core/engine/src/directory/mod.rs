@@ -96,8 +96,8 @@ pub(crate) use manifest::{
     void_ceilings, with_logged,
 };
 pub(crate) use mirrors::{FoundMirrors, MirrorFolder, has_shape};
-pub(crate) use moving::keep_old_mirror;
 pub(crate) use moving::OldFiles;
+pub(crate) use moving::keep_old_mirror;
 pub(crate) use prefixes::read_marker;
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};
 pub(crate) use remove::misleading_file;

@@ -193,17 +193,17 @@ impl Drives {
     }
 }
 
-    /// Sets a mirror aside like a segment of its directory.
-    pub(crate) fn keep_old_mirror(drives: &Drives, found: &SegmentLocation) -> Result<()> {
-        let Some(row) = drives.registry().find(found.directory).cloned() else { return Ok(()) };
-        let disk = drives.disk_of(row.id);
-        let path = found.path.clone();
-        let name = segment_name(found.base);
-        let kept =
-            drives.call(row.id, move || set_aside_as(disk.as_ref(), &path, &row.path.join(name)))?;
-        log::warn!("a mirror that may be outdated is kept as {}", kept.display());
-        Ok(())
-    }
+/// Sets a mirror aside like a segment of its directory.
+pub(crate) fn keep_old_mirror(drives: &Drives, found: &SegmentLocation) -> Result<()> {
+    let Some(row) = drives.registry().find(found.directory).cloned() else { return Ok(()) };
+    let disk = drives.disk_of(row.id);
+    let path = found.path.clone();
+    let name = segment_name(found.base);
+    let kept =
+        drives.call(row.id, move || set_aside_as(disk.as_ref(), &path, &row.path.join(name)))?;
+    log::warn!("a mirror that may be outdated is kept as {}", kept.display());
+    Ok(())
+}
 
 fn exists(disk: &dyn Disk, path: &Path) -> Result<bool> {
     Ok(disk.stat(path)?.is_some())

@@ -21,12 +21,12 @@ use crate::engine::Engine;
 use crate::engine::background::{PREPARE_STEP_BYTES, limit_new_queues};
 use crate::engine::ceilings::raise_ceiling;
 use crate::engine::changes::{JOURNAL_TOPIC, NOTICE_QUEUE};
-use crate::options::Redundancy;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{QueueRef, is_removed};
 use crate::index::indexer::RecordInfo;
 use crate::index::key_index::{hash_message, hash_topic};
-use crate::log::{is_replicated, Appender, Purpose, Term};
+use crate::log::{Appender, Purpose, Term, is_replicated};
+use crate::options::Redundancy;
 use crate::record::{
     DELAY_TOPIC, Encoding, Message, MessageView, Stamp, UniqueId, check_topic, checked_bytes,
     stamp, stamp_checksum, stamp_fields, sys_flag, write_record,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::disk::ok_unless_exhausted;
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::Segment;
+use crate::files::segment::{Segment, is_mirror};
 use crate::log::failover::{Extent, MoveReason, fail_over};
 use crate::log::flush::{Flusher, flush_failed_files};
 use crate::log::{Appender, Log, LogState, Purpose, Stuck, failed_files, is_following};
@@ -101,7 +101,7 @@ impl Log {
 /// to replace the pages that a failed flush has lost.
 fn must_leave_read_only(log: &Log, segment: &Segment) -> bool {
     let written_from = if log.has_suspect_tail() { log.flushed() } else { log.appended() };
-    !segment.is_writable() && written_from < segment.end()
+    !segment.is_writable() && !is_mirror(segment) && written_from < segment.end()
 }
 
 /// Ends the last segment if it lacks a prefix. That causes a checkpoint, after which recovery does

@@ -14,7 +14,7 @@ use crate::base::sync::MutexGuard;
 use crate::directory::{Pending, call_limit};
 use crate::disk::{HEAD_BYTES, is_out_of_resources, timed};
 use crate::error::{Error, Result};
-use crate::files::segment::{Segment, SegmentList};
+use crate::files::segment::{Segment, SegmentList, is_mirror};
 use crate::log::commit_log::Stranded;
 use crate::log::failover::{Extent, MoveReason, fail_over};
 use crate::log::mirrors::{finish_mirrors, start_mirrors};
@@ -197,6 +197,10 @@ impl Flusher<'_> {
         let log = self.log;
         let range = log.flushed().max(segment.base())..extent.end.min(segment.end());
         debug_assert!(!range.is_empty(), "the segment has bytes that are not durable");
+        if is_mirror(segment) {
+            // It was flushed before it got its name.
+            return Ok(());
+        }
         let is_suspect = log.has_suspect_tail();
         let drive = match log.directories.drives().drive(segment.directory()) {
             Some(drive) if log.directories.drives().has_several() => drive,

@@ -80,7 +80,8 @@ fn promote(survey: &Survey, mirror: &Mirror) -> Result<()> {
         && saved.has_failed(row.id, file.base())
         && saved.remove_failed(row.id, file.base(), file.len_bytes())
     {
-        let (mut marks, _) = Slots::open_or_create(survey.disk.as_ref(), &survey.watermarks_path())?;
+        let (mut marks, _) =
+            Slots::open_or_create(survey.disk.as_ref(), &survey.watermarks_path())?;
         marks.write(&saved.encode())?;
     }
     directories.drives().rename_mirror(file, &path)?;

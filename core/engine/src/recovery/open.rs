@@ -26,7 +26,8 @@ use crate::base::sync::Mutex;
 use crate::base::waiting::{Interest, Waiters};
 use crate::directory::{
     Directories, Fault, FoundMirrors, OldFiles, Registry, Removal, SavedWatermarks, apply_cuts,
-    check_present, check_two_disks, cut_missing, read_registry, save_manifests, with_reserve, write_registry,
+    check_present, check_two_disks, cut_missing, read_registry, save_manifests, with_reserve,
+    write_registry,
 };
 use crate::disk::slots::Slots;
 use crate::disk::{

@@ -58,7 +58,11 @@ pub(crate) fn start_mirrors(log: &Log, end: Position, staged: &Staged) -> Result
 /// # Errors
 /// A lack of process resources, or that of the root if no disk can record which mirrors are void.
 #[inline]
-pub(crate) fn finish_mirrors(log: &Log, end: Position, staged: &Staged) -> Result<Option<Unreadable>> {
+pub(crate) fn finish_mirrors(
+    log: &Log,
+    end: Position,
+    staged: &Staged,
+) -> Result<Option<Unreadable>> {
     if !log.mirrors.is_used() {
         return Ok(None);
     }
@@ -203,7 +207,15 @@ struct Writer<'a> {
 impl<'a> Writer<'a> {
     fn new(log: &'a Log, end: Position, staged: &'a Staged) -> Self {
         let guard = MirrorGuard::new(log);
-        Self { guard, segments: log.snapshot(), end, staged, failed: Vec::new(), failure: None, unreadable: None }
+        Self {
+            guard,
+            segments: log.snapshot(),
+            end,
+            staged,
+            failed: Vec::new(),
+            failure: None,
+            unreadable: None,
+        }
     }
 
     fn start(&mut self) -> Result<()> {
@@ -360,7 +372,8 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         let source = Arc::clone(self.source(open)?);
-        let is_writer = || log.directories.registry().find(open.directory).is_some_and(Directory::is_writer);
+        let is_writer =
+            || log.directories.registry().find(open.directory).is_some_and(Directory::is_writer);
         if open.named.is_none() && !is_writer() {
             return Err(Error::new(ErrorKind::Gone, "the directory takes no further files"));
         }

@@ -60,7 +60,9 @@ impl Layout {
     /// Returns the mirror that `segment` should keep, if it has one.
     pub(super) fn best_mirror(&self, segment: &Segment) -> Option<&Arc<Mirror>> {
         let mut mirrors = self.segments.mirrors_at(segment.base()).iter();
-        mirrors.find(|mirror| self.protects(mirror, segment) && !self.must_leave(mirror.file.directory(), segment))
+        mirrors.find(|mirror| {
+            self.protects(mirror, segment) && !self.must_leave(mirror.file.directory(), segment)
+        })
     }
 
     /// Returns true if the roles of the directories want no mirror of `segment` in the directory `id`.

@@ -1873,6 +1873,12 @@ export interface Options {
    */
   placement?: 'rocketmq' | 'free-space' | 'hash';
   /**
+   * How messages are protected against the loss of a disk: `none`, or `mirror` (each durable
+   * message is on two file systems, which takes twice the space). Existing segments follow a change
+   * in the background. Default: as saved, or `none`.
+   */
+  redundancy?: 'none' | 'mirror';
+  /**
    * Length of the segment files of a new store; an existing store keeps its length. 0 selects it by
    * the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB, which disks of 32 GiB and more
    * get. It selects at most a sixteenth of the `capacity`. Default: `0B`; range: `4KiB` to
@@ -1953,8 +1959,8 @@ export interface Options {
    */
   coldAfter?: Duration | 'unlimited';
   /**
-   * Maximum number of bytes per second that are copied to move segments between directories; 0
-   * selects no limit. Default: as saved, or `100MiB`.
+   * Maximum number of bytes per second that are copied to move segments between directories, or to
+   * rebuild their redundancy; 0 selects no limit. Default: as saved, or `100MiB`.
    */
   moveRate?: number | Size;
   /**
@@ -2526,6 +2532,8 @@ export interface DirectoryReport {
   segments: number;
   /** The space that the segments take, in bytes. */
   segmentBytes: number;
+  /** Number of mirrors that it has of the segments of other directories. */
+  mirrors: number;
   /** Why the directory cannot be removed even without segments, if that is so. */
   stillNeeded?: string;
   /**
@@ -2559,6 +2567,8 @@ export interface DirectoryReport {
 export interface FileSpace {
   /** The segments of the log, in bytes. */
   logBytes: number;
+  /** Their mirrors, in bytes. */
+  mirrorBytes: number;
   /** The consume queues, with their directories, in bytes. */
   queueBytes: number;
   /** The key index, in bytes. */
@@ -2701,6 +2711,8 @@ export interface Inspection {
   losses: Loss[];
   /** The progress and the results of scrubbing. */
   scrub: ScrubReport;
+  /** The protection against the loss of a disk. */
+  redundancy: RedundancyReport;
   /**
    * The length of the log that has yet to be indexed for a new root, or for queues that have lost
    * their files, in bytes. Otherwise 0.
@@ -2906,6 +2918,8 @@ export interface Metrics {
   moves: MoveReport;
   /** The progress and the results of scrubbing. */
   scrub: ScrubReport;
+  /** The protection against the loss of a disk. */
+  redundancy: RedundancyReport;
   /** The cursors with their lag. */
   cursors: CursorReport[];
   /** The directories with their disk usage. */
@@ -2919,6 +2933,14 @@ export interface Metrics {
   topics: TopicReport[];
   /** The role and the progress of a store that is replicated. */
   replication?: Replication;
+}
+
+/** Which mirrors are valid. */
+export interface MirrorValidity {
+  /** A later record has a higher number. */
+  number: number;
+  /** By the id of a directory: its mirrors are valid if their segments end no later than this. */
+  ends: BTreeMap;
 }
 
 /**
@@ -3020,6 +3042,17 @@ export type Promotion =
   | 'planned'
   /** The store is to lead even if acknowledged messages are lost. */
   | 'forced';
+
+/** Whether a store would survive the loss of any one disk. */
+export type Protection =
+  /** It would not: the option `redundancy` is `none`. */
+  | 'unprotected'
+  /** Every durable message is on two disks. */
+  | 'protected'
+  /** Some messages are not, and nothing is being done about that. */
+  | 'degraded'
+  /** Some messages are not, and they are being copied. */
+  | 'rebuilding';
 
 /** The result of recovery when a queue was opened. */
 export interface QueueRecovery {
@@ -3207,6 +3240,22 @@ export interface Recovery {
   offline: Range[];
   /** Files in the segment directories that do not belong to the store. They were not changed. */
   ignored: string[];
+}
+
+/** The protection of a store against the loss of a disk. */
+export interface RedundancyReport {
+  /** The state. */
+  protection: Protection;
+  /** Number of segments that are on only one disk, although the store has redundancy. */
+  remainingSegments: number;
+  /** The space that they take, in bytes. */
+  remainingBytes: number;
+  /** The bytes that have got a second copy since the store was last protected or opened. */
+  rebuiltBytes: number;
+  /** The time that the rest will take at the rate so far, while it is being copied. */
+  remainingMs?: number;
+  /** Why it is not being copied, if the store knows that. It keeps trying. */
+  blocked?: string;
 }
 
 /** The role of a store in its replication group, and its progress. */

@@ -70,6 +70,7 @@
  * in docs/reference/options.md. These are their names, defaults and values for a store:
  *
  *   placement=rocketmq (rocketmq, free-space, hash)
+ *   redundancy=none (none, mirror)
  *   segment_size=0B (4KiB to 2147483647)
  *   key_index=true
  *   durability=async (group, async, async=DURATION,SIZE)

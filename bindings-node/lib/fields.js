@@ -24,13 +24,13 @@ const DIRECTORY = fields('path role thresholds', { thresholds: THRESHOLDS });
 const STORE = [
   'directories',
   // Generated from Options::LIST (fields):
-  'placement', 'segmentSize', 'keyIndex', 'durability', 'capacity', 'thresholds', 'cleanOn',
-  'forceOn', 'refuseOn', 'refuseReads', 'retention', 'deleteHours', 'forcedClean', 'idWindow',
-  'coldAfter', 'moveRate', 'scrubInterval', 'recordChecksum', 'compression', 'maxBody', 'storeHost',
-  'onDamage', 'allowOffline', 'adopt', 'readOnly', 'create', 'background', 'delayLevels', 'shared',
-  'ownerTimeout', 'deliver', 'testClock', 'group', 'leader', 'master', 'minFollowers',
-  'replicationTimeout', 'peerListen', 'peerTimeout', 'peerCert', 'peerKey', 'peerCa',
-  'peerAllowPlain', 'queueFileSize', 'indexSlots', 'indexEntries', 'zeroCopy', 'maxMaps',
+  'placement', 'redundancy', 'segmentSize', 'keyIndex', 'durability', 'capacity', 'thresholds',
+  'cleanOn', 'forceOn', 'refuseOn', 'refuseReads', 'retention', 'deleteHours', 'forcedClean',
+  'idWindow', 'coldAfter', 'moveRate', 'scrubInterval', 'recordChecksum', 'compression', 'maxBody',
+  'storeHost', 'onDamage', 'allowOffline', 'adopt', 'readOnly', 'create', 'background',
+  'delayLevels', 'shared', 'ownerTimeout', 'deliver', 'testClock', 'group', 'leader', 'master',
+  'minFollowers', 'replicationTimeout', 'peerListen', 'peerTimeout', 'peerCert', 'peerKey',
+  'peerCa', 'peerAllowPlain', 'queueFileSize', 'indexSlots', 'indexEntries', 'zeroCopy', 'maxMaps',
   'prefault', 'checkpointInterval', 'checkpointBytes', 'probeInterval', 'cleanInterval',
   'maxForcedPerRound',
   // End of the generated lines.

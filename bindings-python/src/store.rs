@@ -34,6 +34,9 @@ use crate::{arguments, reports};
 ///     placement: How the directory of each new segment is chosen: `rocketmq` (round-robin),
 ///         `free-space` (in proportion to free space) or `hash` (rendezvous hashing). Default: as
 ///         saved, or "rocketmq".
+///     redundancy: How messages are protected against the loss of a disk: `none`, or `mirror` (each
+///         durable message is on two file systems, which takes twice the space). Existing segments
+///         follow a change in the background. Default: as saved, or "none".
 ///     segment_size: Length of the segment files of a new store; an existing store keeps its
 ///         length. 0 selects it by the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB,
 ///         which disks of 32 GiB and more get. It selects at most a sixteenth of the `capacity`.
@@ -75,7 +78,8 @@ use crate::{arguments, reports};
 ///     cold_after: Age at which a segment moves to a directory with the role `cold`, if there is
 ///         one. In seconds. Default: as saved, or 86400.
 ///     move_rate: Maximum number of bytes per second that are copied to move segments between
-///         directories; 0 selects no limit. Default: as saved, or "100MiB".
+///         directories, or to rebuild their redundancy; 0 selects no limit. Default: as saved, or
+///         "100MiB".
 ///     scrub_interval: Time in which the store reads its whole log from the disks once, to find
 ///         damage and to repair the indexes; 0 or math.inf turns that off. In seconds. Default: as
 ///         saved, or 2592000.
@@ -209,10 +213,10 @@ impl Store {
     #[pyo3(
         signature = (root, *, directories=None, **options),
         // Generated from Options::LIST (signature):
-        text_signature = "(root, *, directories=None, placement=None, segment_size=None, \
-            key_index=None, durability=None, capacity=None, thresholds=None, clean_on=None, \
-            force_on=None, refuse_on=None, refuse_reads=None, retention=None, delete_hours=None, \
-            forced_clean=None, id_window=None, cold_after=None, move_rate=None, \
+        text_signature = "(root, *, directories=None, placement=None, redundancy=None, \
+            segment_size=None, key_index=None, durability=None, capacity=None, thresholds=None, \
+            clean_on=None, force_on=None, refuse_on=None, refuse_reads=None, retention=None, \
+            delete_hours=None, forced_clean=None, id_window=None, cold_after=None, move_rate=None, \
             scrub_interval=None, record_checksum=None, compression=None, max_body=None, \
             store_host=None, on_damage=None, allow_offline=None, adopt=None, read_only=None, \
             create=None, background=None, delay_levels=None, shared=None, owner_timeout=None, \

@@ -260,6 +260,7 @@ class DirectoryReport:
             drained.
         segments: Number of segments.
         segment_bytes: The space that the segments take, in bytes.
+        mirrors: Number of mirrors that it has of the segments of other directories.
         still_needed: Why the directory cannot be removed even without segments, if that is so.
         slow: Why its disk counts as much slower than the others, if it does. Until it recovers, it
             only takes segments for which they have no room.
@@ -287,6 +288,7 @@ class DirectoryReport:
     is_readable: bool
     segments: int
     segment_bytes: int
+    mirrors: int
     still_needed: str | None
     slow: str | None
     read_errors: int
@@ -304,6 +306,7 @@ class FileSpace:
 
     Attributes:
         log_bytes: The segments of the log, in bytes.
+        mirror_bytes: Their mirrors, in bytes.
         queue_bytes: The consume queues, with their directories, in bytes.
         key_bytes: The key index, in bytes.
         journal_bytes: The journal, which has the cursors and the state, in bytes.
@@ -313,6 +316,7 @@ class FileSpace:
     """
 
     log_bytes: int
+    mirror_bytes: int
     queue_bytes: int
     key_bytes: int
     journal_bytes: int
@@ -427,6 +431,7 @@ class Inspection:
         offline: Ranges of the log that are in offline directories, as positions.
         losses: The messages that are lost or offline. May be empty while the root is offline.
         scrub: The progress and the results of scrubbing.
+        redundancy: The protection against the loss of a disk.
         backfill_bytes: The length of the log that has yet to be indexed for a new root, or for
             queues that have lost their files, in bytes. Otherwise 0.
         maps: Number of files that are mapped into memory.
@@ -454,6 +459,7 @@ class Inspection:
     offline: list[range]
     losses: list[Loss]
     scrub: ScrubReport
+    redundancy: RedundancyReport
     backfill_bytes: int
     maps: int
     refused: str | None
@@ -632,6 +638,7 @@ class Metrics:
         watermarks: The watermarks.
         moves: The moves of segments between directories.
         scrub: The progress and the results of scrubbing.
+        redundancy: The protection against the loss of a disk.
         cursors: The cursors with their lag.
         directories: The directories with their disk usage.
         root_disk: The disk of the root. While it is offline, cursors and missing messages may be
@@ -669,11 +676,26 @@ class Metrics:
     watermarks: Watermarks
     moves: MoveReport
     scrub: ScrubReport
+    redundancy: RedundancyReport
     cursors: list[CursorReport]
     directories: list[DirectoryReport]
     root_disk: DirectoryReport
     topics: list[TopicReport]
     replication: Replication | None
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorValidity:
+    """Which mirrors are valid.
+
+    Attributes:
+        number: A later record has a higher number.
+        ends: By the id of a directory: its mirrors are valid if their segments end no later than
+            this.
+    """
+
+    number: int
+    ends: BTreeMap
 
 
 @dataclass(frozen=True, slots=True)
@@ -785,6 +807,15 @@ Promotion = Literal[
     "none",
     "planned",
     "forced",
+]
+
+
+# Whether a store would survive the loss of any one disk.
+Protection = Literal[
+    "unprotected",
+    "protected",
+    "degraded",
+    "rebuilding",
 ]
 
 
@@ -942,6 +973,29 @@ class Recovery:
     skipped: list[Damaged]
     offline: list[range]
     ignored: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class RedundancyReport:
+    """The protection of a store against the loss of a disk.
+
+    Attributes:
+        protection: The state.
+        remaining_segments: Number of segments that are on only one disk, although the store has
+            redundancy.
+        remaining_bytes: The space that they take, in bytes.
+        rebuilt_bytes: The bytes that have got a second copy since the store was last protected or
+            opened.
+        remaining: The time that the rest will take at the rate so far, while it is being copied.
+        blocked: Why it is not being copied, if the store knows that. It keeps trying.
+    """
+
+    protection: Protection
+    remaining_segments: int
+    remaining_bytes: int
+    rebuilt_bytes: int
+    remaining: float | None
+    blocked: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -1214,6 +1268,7 @@ _TIMES = {
     "lag_ms": "lag",
     "last_store_ms": "last_store_time",
     "recent_flush_us": "recent_flush",
+    "remaining_ms": "remaining",
     "retention_ms": "retention",
     "stalled_ms": "stalled",
     "store_ms": "store_time",

@@ -114,8 +114,8 @@ impl<'a> BackupLog<'a> {
         self.engine.flush_and_index_to(end)
     }
 
-    /// Returns true if a message at `offset` needs [`BackupLog::expect_gap`], or else would be taken
-    /// for corrupt.
+    /// Returns true if a message at `offset` needs [`BackupLog::expect_gap`], or else would be
+    /// taken for corrupt.
     #[must_use]
     pub fn is_far_ahead(queue: &ConsumeQueue, offset: QueueOffset) -> bool {
         offset.get().saturating_sub(queue.bounds().max.get()) > MAX_GAP

@@ -63,8 +63,8 @@ fn above(level: Pressure) -> impl Fn(&&Directory) -> bool {
     move |row| row.pressure >= level
 }
 
-/// Returns true if `level` is in effect on enough of the `writers`. A mirror needs a second disk, so
-/// the room on the last one does not count, unless the store has no other.
+/// Returns true if `level` is in effect on enough of the `writers`. A mirror needs a second disk,
+/// so the room on the last one does not count, unless the store has no other.
 fn lacks_room(on: Quantifier, writers: &[&Directory], level: Pressure, options: &Options) -> bool {
     let disks_below = |level: Option<Pressure>| {
         let below = writers.iter().filter(|row| level.is_none_or(|level| row.pressure < level));

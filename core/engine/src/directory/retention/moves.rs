@@ -162,7 +162,8 @@ impl MovePlanner {
         })
     }
 
-    /// Returns the index of the last segment of one directory whose mirror is not on the other's disk.
+    /// Returns the index of the last segment of one directory whose mirror is not on the other's
+    /// disk.
     fn next_to_move(&self, from: usize, to: usize) -> Option<usize> {
         let device = self.directories[to].device;
         self.bases[from].iter().rposition(|base| self.mirrors.get(base) != Some(&device))

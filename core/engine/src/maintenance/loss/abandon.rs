@@ -153,7 +153,8 @@ impl DirectoryRemoval<'_> {
         Ok(())
     }
 
-    /// Forgets the mirrors of a directory that the registry no longer has, and removes their folder.
+    /// Forgets the mirrors of a directory that the registry no longer has, and removes their
+    /// folder.
     fn forget_mirrors(&self) {
         let Self { engine, directory } = *self;
         if !uses_mirrors(engine) {

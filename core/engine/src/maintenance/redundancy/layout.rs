@@ -65,7 +65,8 @@ impl Layout {
         })
     }
 
-    /// Returns true if the roles of the directories want no mirror of `segment` in the directory `id`.
+    /// Returns true if the roles of the directories want no mirror of `segment` in the directory
+    /// `id`.
     pub(super) fn must_leave(&self, id: u64, segment: &Segment) -> bool {
         let home = &self.rows[&segment.directory()];
         let takes_it = |row: &Directory| {

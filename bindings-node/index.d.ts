@@ -2935,14 +2935,6 @@ export interface Metrics {
   replication?: Replication;
 }
 
-/** Which mirrors are valid. */
-export interface MirrorValidity {
-  /** A later record has a higher number. */
-  number: number;
-  /** By the id of a directory: its mirrors are valid if their segments end no later than this. */
-  ends: BTreeMap;
-}
-
 /**
  * Messages that retention deleted, or that were lost with their disk, before the cursor
  * acknowledged them. The cursor continues after them. One without an order also reports damaged and

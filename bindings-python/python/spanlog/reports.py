@@ -685,20 +685,6 @@ class Metrics:
 
 
 @dataclass(frozen=True, slots=True)
-class MirrorValidity:
-    """Which mirrors are valid.
-
-    Attributes:
-        number: A later record has a higher number.
-        ends: By the id of a directory: its mirrors are valid if their segments end no later than
-            this.
-    """
-
-    number: int
-    ends: BTreeMap
-
-
-@dataclass(frozen=True, slots=True)
 class MissedRange:
     """Messages that retention deleted, or that were lost with their disk, before the cursor
     acknowledged them. The cursor continues after them. One without an order also reports damaged

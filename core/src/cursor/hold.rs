@@ -144,8 +144,8 @@ impl Needs {
     /// Returns what the cursor keeps: the log from the first message that it needs, or all of it if
     /// a queue cannot be read. Looking up positions may read files.
     ///
-    /// `stuck_at` is the position of a record that cannot be indexed, if there is one. While
-    /// the store `awaits_restore`, lost messages are needed too.
+    /// `stuck_at` is the position of a record that cannot be indexed, if there is one. While the
+    /// store `awaits_restore`, the log must not start after the jobs that return.
     pub fn holders(
         &self,
         engine: &Engine,
@@ -153,13 +153,9 @@ impl Needs {
         stuck_at: Option<Position>,
         awaits_restore: &dyn Fn() -> bool,
     ) -> Vec<Holder> {
+        // The restore may begin or end during the search.
+        let had_to_wait = awaits_restore();
         let settings = &self.settings;
-        let first_needed = |queue: &ConsumeQueue, skipped: &[Range<u64>]| {
-            // The restore may begin or end during the search.
-            let had_to_wait = awaits_restore();
-            let awaited = first_awaited(engine, queue, skipped);
-            if had_to_wait || awaits_restore() { Some(skipped.first()?.start) } else { awaited }
-        };
         let position = |queue: Option<&Arc<ConsumeQueue>>, offset: Option<u64>| {
             let queue = queue?;
             match queue.position_from(QueueOffset::new(offset?)) {
@@ -177,13 +173,19 @@ impl Needs {
             };
             jobs.extend(position(Some(&queue), first));
             if let Some(skipped) = self.skipped.get(&queue.id()) {
-                jobs.extend(position(Some(&queue), first_needed(&queue, skipped)));
+                jobs.extend(position(Some(&queue), first_awaited(engine, &queue, skipped)));
             }
         }
         let first_copy = self.queues.values().filter_map(|first| first.copy(engine)).min();
         jobs.extend(position(copies(engine).as_deref(), first_copy));
         if let Some(copies) = copies(engine) {
-            jobs.extend(position(Some(&copies), first_needed(&copies, &self.skipped_copies)));
+            jobs.extend(position(
+                Some(&copies),
+                first_awaited(engine, &copies, &self.skipped_copies),
+            ));
+        }
+        if had_to_wait || awaits_restore() {
+            jobs.push(engine.log().start());
         }
         let queue = engine.queues().find(&dead_letter_topic(&entry.name), 0);
         let letters = position(queue.as_deref(), self.letters.original).into_iter();

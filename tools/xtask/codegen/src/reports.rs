@@ -38,6 +38,7 @@ const NOT_REPORTS: &[&str] = &[
     "Joined",
     "KeyQuery",
     "Lease",
+    "MirrorValidity",
     "OffsetTable",
     "Page",
     "Pass",

@@ -95,7 +95,8 @@ pub fn rebalance(apply: Apply, target: Target, output: &mut Output) -> Outcome<(
     let store = open(target, output)?;
     let moves = store.plan_rebalance()?;
     let has_work = apply.is_given && store.inspect()?.redundancy.remaining_segments > 0;
-    if !output.is_json() && !(has_work && moves.is_empty()) {
+    let is_listed = !has_work || !moves.is_empty();
+    if is_listed && !output.is_json() {
         if moves.is_empty() {
             output.line("the disks are balanced: no segment has to move")?;
             return Ok(store.close()?);

@@ -305,11 +305,13 @@ pub fn mirror_changes(engine: &Engine) -> Result<()> {
     {
         return Ok(());
     }
-    if let Err(error) = log_changes(engine) {
-        log::debug!("only the root has the latest changes: {error}");
+    if engine.log.admit(Purpose::Changes).is_err() {
         return Ok(());
     }
-    engine.log.flush_to(engine.log.appended())
+    match log_changes(engine) {
+        Err(error) if error.kind() == ErrorKind::Full => Ok(()),
+        logged => logged.and_then(|()| engine.log.flush_to(engine.log.appended())),
+    }
 }
 
 /// Like [`log_changes`], for changes after which the record at `ended` is no longer needed.

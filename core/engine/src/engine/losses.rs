@@ -668,7 +668,8 @@ pub(super) fn remove_entries(engine: &Engine, lost: &Range<Position>) -> Result<
             }
         })?;
         if first < end {
-            queue.replace_entries(first, &vec![None; (end - first) as usize], lost)?;
+            let fillers = vec![None; (end - first) as usize];
+            queue.replace_entries(first, &fillers, lost, engine.log.appended())?;
         }
     }
     Ok(())

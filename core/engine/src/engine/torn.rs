@@ -11,10 +11,7 @@ use crate::base::offsets::Position;
 use crate::error::Result;
 use crate::files::segment::{Prefix, PrefixState};
 use crate::index::checkpoint::MissingRange;
-use crate::log::{
-    BadSectors, DamageCause, LogState, OldFile, complete_prefix, end_incomplete_segment,
-    use_old_file,
-};
+use crate::log::{BadSectors, DamageCause, LogState, OldFile, complete_prefix, use_old_file};
 
 /// Copies `prefix` from its old file. Returns false if no directory has that, or if it is
 /// only read from there because of its bad sectors. Requires: the directories do not change
@@ -38,8 +35,6 @@ pub(crate) fn take_back_prefix(
         return Ok(false);
     };
     if !old.torn.is_empty() {
-        // The fillers of a queue point to the end of the segment, so no message may precede that.
-        end_incomplete_segment(&engine.log)?;
         // First, so that no reader finds an entry that points into a filler.
         give_up(engine, &old.torn)?;
     }

@@ -625,7 +625,7 @@ impl Cleaner {
                 len: segment.len_bytes(),
                 allocated: segment.allocated_bytes(),
                 directory: directory_index(directories, segment),
-                mirror: mirror_index(directories, &snapshot, segment),
+                mirror: mirror_index(directories, snapshot, segment),
                 last_store_ms: time_ms,
                 held: segment.is_held(),
             });

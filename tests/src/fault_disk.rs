@@ -664,6 +664,10 @@ impl Disk for FaultDisk {
         (self.inner().stat(&mount).ok()??.device == device).then_some(progress)
     }
 
+    fn whole_disk(&self, path: &Path, device: u64) -> Option<u64> {
+        self.inner().whole_disk(path, device)
+    }
+
     fn is_read_only(&self, path: &Path) -> bool {
         self.inner().is_read_only(path)
     }

@@ -156,6 +156,40 @@ impl Mount {
         Ok(Self { dir: dir.to_owned(), mounted: true, device: Some((device, file)) })
     }
 
+    /// Mounts two partitions of one image, of `bytes` bytes each, below the new directory `dir`.
+    pub fn partitions(dir: &Path, bytes: u64) -> Result<[Self; 2], String> {
+        let image = create_image(dir, 2 * bytes)?;
+        let device = output_of("losetup", &["--find", "--show", "--partscan", utf8(&image)])?;
+        let file = File::open(&device).map_err(|error| error.to_string());
+        run("losetup", &["--detach", &device])?;
+        let _file = file?;
+        let sectors = bytes / 512;
+        let mount = |number: u64| {
+            let numbers = [number, (number - 1) * sectors, sectors].map(|one| one.to_string());
+            run("addpart", &[&device, &numbers[0], &numbers[1], &numbers[2]])?;
+            // A container gets no node for it.
+            let name = device.trim_start_matches("/dev/");
+            let id = fs::read_to_string(format!("/sys/class/block/{name}p{number}/dev"));
+            let id = id.map_err(|error| error.to_string())?;
+            let (major, minor) = id.trim().split_once(':').expect("a device has two numbers");
+            let node = dir.join(format!("node{number}"));
+            run("mknod", &[utf8(&node), "b", major, minor])?;
+            make_file_system(Kind::Ext4, utf8(&node))?;
+            let point = dir.join(&numbers[0]);
+            fs::create_dir(&point).map_err(|error| error.to_string())?;
+            run("mount", &[utf8(&node), utf8(&point)])?;
+            Ok::<_, String>(Self { dir: point, mounted: true, device: None })
+        };
+        Ok([mount(1)?, mount(2)?])
+    }
+
+    /// Creates a subvolume of btrfs, and returns its path.
+    pub fn subvolume(&self, name: &str) -> Result<PathBuf, String> {
+        let path = self.dir.join(name);
+        run("btrfs", &["subvolume", "create", utf8(&path)])?;
+        Ok(path)
+    }
+
     /// Creates the directory `dir` and mounts this file system there too.
     pub fn bind(&self, dir: &Path) -> Result<Self, String> {
         fs::create_dir_all(dir).map_err(|error| error.to_string())?;

@@ -504,11 +504,11 @@ fn closed_with_bad_sector(segment: u64, sector: u64) -> (Subject, Vec<u64>) {
 }
 
 /// Does what `spanlog repair --apply` does.
-fn repair(machine: &Machine) -> spanlog::Result<Verification> {
+pub fn repair(machine: &Machine) -> spanlog::Result<Verification> {
     let mut rounds = 0..3;
     loop {
         let disk = machine.disk.clone();
-        let mut check = Verification::on(disk, machine.clock.clone(), ROOT, &options())?;
+        let mut check = Verification::on(disk, machine.clock.clone(), ROOT, &Options::new())?;
         check.run()?;
         let plan = RepairPlan::of(&check)?;
         if plan.is_empty() || rounds.next().is_none() {

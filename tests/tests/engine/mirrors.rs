@@ -10,13 +10,14 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{RepairPlan, Verification};
 use spanlog::report::Protection;
 use spanlog::{Durability, ErrorKind, Options, Position, Store};
-use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
     ROOT, append, bare_options, check, files, fixed_clock, open, options, survivors,
 };
 
 use crate::active_disk::{active_directory, check_sound};
+use crate::losses::back_up;
 
 /// They fill about six segments.
 const COUNT: u32 = 80;
@@ -113,7 +114,7 @@ fn one_file_system_is_refused() {
     assert_eq!(open(&disk, mirrored()).unwrap_err().kind(), ErrorKind::Invalid);
     let store = open(&disk, options()).unwrap();
     let error = store.configure(&Options::new().redundancy(Redundancy::Mirror)).unwrap_err();
-    assert!(error.to_string().contains("two file systems"), "{error}");
+    assert!(error.to_string().contains("two disks"), "{error}");
     assert_eq!(protection(&store), Protection::Unprotected);
 }
 
@@ -169,6 +170,99 @@ fn a_reader_needs_neither_a_writer_nor_the_dead_disk() {
         check(&reader, 0..COUNT);
         assert_eq!(protection(&reader), Protection::Degraded);
     }
+}
+
+/// It has neither read the later segments nor listed their mirrors.
+#[test]
+fn an_open_reader_continues_in_the_mirrors() {
+    for (dir, is_refreshed) in DIRS.into_iter().flat_map(|dir| [(dir, false), (dir, true)]) {
+        println!("{dir}, refreshed: {is_refreshed}");
+        let (machine, store) = filled(options());
+        let reader = machine.open(options().read_only(true).max_maps(4));
+        store.configure(&Options::new().redundancy(Redundancy::Mirror)).unwrap();
+        append(&store, COUNT..2 * COUNT);
+        store.flush().unwrap();
+        settle(&machine, &store);
+        if is_refreshed {
+            reader.refresh().unwrap();
+        }
+        let shut_down = vec![PathBuf::from(dir)];
+        let failing = shut_down.clone();
+        let conditions = Conditions { failing, shut_down, is_evicted: true, ..Default::default() };
+        machine.disk.set_conditions(conditions);
+        append(&store, 2 * COUNT..3 * COUNT);
+        store.flush().unwrap();
+        reader.refresh().unwrap();
+        check(&reader, 0..3 * COUNT);
+    }
+}
+
+#[test]
+fn a_segment_of_the_wrong_length_stops_no_opening() {
+    for (number, len) in [0, 2, 5].into_iter().flat_map(|one| [0, 100, 5000].map(|len| (one, len)))
+    {
+        println!("segment {number} has {len} bytes");
+        let (machine, store) = filled(mirrored());
+        let path = store.segments().unwrap().remove(number).path;
+        store.close().unwrap();
+        let mut bytes = machine.mem.read(&path).unwrap().unwrap();
+        bytes.resize(len, 0);
+        machine.mem.replace(&path, &bytes).unwrap();
+        check_opening(&machine, COUNT);
+    }
+}
+
+#[test]
+fn a_bad_sector_stops_no_opening() {
+    for (sector, is_killed) in (0..8).flat_map(|sector| [(sector, false), (sector, true)]) {
+        println!("sector {sector}, killed: {is_killed}");
+        let (machine, store) = filled(mirrored().segment_size(4 * 4096));
+        let path = store.segments().unwrap().remove(sector / 4).path;
+        if !is_killed {
+            store.close().unwrap();
+        }
+        let machine = restarted(&machine, machine.mem.kill());
+        let bad_sector = Some((path, sector as u64 % 4 * 4096));
+        let conditions = Conditions { bad_sector, bad_sector_moves: true, ..Default::default() };
+        machine.disk.set_conditions(conditions);
+        check_opening(&machine, COUNT);
+    }
+}
+
+/// Checks that a reader and then a writer have `count` messages, and that the writer continues.
+fn check_opening(machine: &Machine, count: u32) {
+    check(&machine.open(bare_options().read_only(true)), 0..count);
+    let store = machine.open(bare_options());
+    append(&store, count..2 * count);
+    store.flush().unwrap();
+    check(&store, 0..2 * count);
+    store.scrub().unwrap();
+    settle(machine, &store);
+    assert_eq!(protection(&store), Protection::Protected);
+    store.close().unwrap();
+    check_sound(&machine.mem);
+}
+
+#[test]
+fn a_restore_waits_while_a_mirror_heals() {
+    let (machine, store) = filled(mirrored());
+    back_up(&machine.mem, &store, "/backup");
+    let bad_sector = Some((store.segments().unwrap().remove(1).path, 0));
+    let conditions = Conditions { bad_sector, bad_sector_moves: true, ..Default::default() };
+    machine.disk.set_conditions(conditions);
+    check(&store, 0..COUNT);
+    machine.probe_after(&store, 1000);
+    let barrier = machine.disk.pause(Operation::Link);
+    let restored = std::thread::scope(|scope| {
+        scope.spawn(|| store.run(Task::Move).unwrap());
+        barrier.wait();
+        let restore = scope.spawn(|| store.restore("/backup"));
+        // Nothing shows that it waits. If it has not begun by then, the test only proves less.
+        std::thread::sleep(Duration::from_millis(200));
+        barrier.wait();
+        restore.join().unwrap()
+    });
+    assert_eq!(restored.unwrap().damaged, []);
 }
 
 #[test]

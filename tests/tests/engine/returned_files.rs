@@ -13,6 +13,7 @@ use spanlog_tests::small_store::{append, bare_options, check, files, open, optio
 
 use crate::active_disk::{bring_back, check_whole};
 use crate::bridges::{bridged, without};
+use crate::damage::repair;
 use crate::losses::back_up;
 
 const OLD_FILE: &str = "/d0/00000000000000000000";
@@ -93,6 +94,25 @@ fn either_directory_of_a_prefix_with_a_bad_sector_can_be_removed() {
             store.restore("/backup").unwrap();
             check_whole(&machine.mem, &store, ALL);
         }
+    }
+}
+
+#[test]
+fn a_repair_renews_a_segment_whose_prefix_is_lost() {
+    for sector in 0..8 {
+        println!("sector {sector}");
+        let (machine, store, copy) = without_prefix();
+        store.remove_directory("/d0").unwrap();
+        store.close().unwrap();
+        let bad_sector = Some((copy, sector * 4096));
+        let conditions = Conditions { bad_sector, bad_sector_moves: true, ..Conditions::default() };
+        machine.disk.set_conditions(conditions);
+        let verification = repair(&machine).unwrap();
+        assert!(verification.is_sound(), "{:?}", verification.findings());
+        let store = machine.open(bare_options());
+        let numbers = survivors(&store).numbers;
+        assert!(numbers.len() as u32 >= ALL - OLD - 20 && numbers[0] >= OLD, "{numbers:?}");
+        append(&store, ALL..ALL + 1);
     }
 }
 

@@ -4,6 +4,7 @@
 //! The record says so before the change counts as durable. It is numbered, and is kept in the root
 //! and in every folder, so that no single disk is needed to read the latest one.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use crate::base::offsets::Position;
 use crate::directory::bounded_root::BoundedRoot;
 use crate::directory::directories::Directories;
 use crate::directory::drive::CALL_LIMIT;
-use crate::directory::inventory::remove_unnamed_files;
+use crate::directory::inventory::{Inventory, remove_unnamed_files};
+use crate::directory::registry::Registry;
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, ok_unless_exhausted, store_dir_exists};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::envelope::{self, Kind};
@@ -213,6 +215,11 @@ impl FoundMirrors {
         if is_off && !directories.options().history().was_set("redundancy") {
             return Ok(None);
         }
+        Self::list(directories).map(Some)
+    }
+
+    /// Like [`FoundMirrors::find`], whatever the options are.
+    pub(crate) fn list(directories: &Directories) -> Result<Self> {
         let mut found = Self::default();
         let in_root = directories.disk.read(&private_dir(&directories.root).join(MIRRORS));
         let mut records = Vec::from_iter(ok_unless_exhausted(in_root)?.flatten());
@@ -236,7 +243,7 @@ impl FoundMirrors {
         }
         let valid = records.iter().filter_map(|bytes| MirrorValidity::decode(bytes).ok());
         found.validity = valid.max_by_key(|validity| validity.number).unwrap_or_default();
-        Ok(Some(found))
+        Ok(found)
     }
 
     /// Saves that all mirrors are void that have positions from `start` on.
@@ -261,6 +268,37 @@ impl FoundMirrors {
     }
 }
 
+/// Adds the `mirrors` to an inventory for which it has no file. Returns true if there were any.
+pub(crate) fn list_stand_ins(
+    inventory: &mut Inventory,
+    registry: &Registry,
+    mirrors: &[Arc<Mirror>],
+) -> bool {
+    let is_partial = registry.directories.iter().any(|row| row.is_missing());
+    let segments = &mut inventory.segments;
+    let count = segments.len();
+    let mut files: Vec<_> = mirrors.iter().map(|mirror| &mirror.file).collect();
+    files.sort_by_key(|file| Reverse(file.base()));
+    for file in files {
+        let Err(at) = segments.binary_search_by_key(&file.base(), |found| found.base) else {
+            continue;
+        };
+        // A broker deletes the first segments. Their mirrors must not leave a gap.
+        let is_joined = at > 0 || segments.first().is_none_or(|first| first.base == file.end());
+        if (is_joined || is_partial)
+            && !registry.is_given_up(file.base())
+            && inventory.faults.iter().all(|fault| fault.found.base != file.base())
+        {
+            segments.insert(at, file.location());
+        }
+    }
+    let has_changed = segments.len() > count;
+    if has_changed {
+        inventory.find_gaps_except(&registry.lost);
+    }
+    has_changed
+}
+
 /// Returns true if a file has the position and the length of a segment of `len` bytes.
 pub(crate) fn has_shape(found: &SegmentLocation, len: u64) -> bool {
     found.len == len && found.base.get().is_multiple_of(len)
@@ -272,11 +310,11 @@ pub fn check_two_disks(directories: &Directories, without: Option<u64>) -> Resul
     let mut rows = directories.registry().directories;
     rows.retain(|row| row.has_writing_role() && Some(row.id) != without);
     // The disk of an offline directory may be unknown.
-    let may_differ = |row| rows.iter().any(|other| other.device != row || !other.is_online());
-    if rows.len() > 1 && may_differ(rows[0].device) {
+    let may_differ = |disk| rows.iter().any(|other| other.disk() != disk || !other.is_online());
+    if rows.len() > 1 && may_differ(rows[0].disk()) {
         return Ok(());
     }
-    let text = "mirrors need directories for new segments on two file systems";
+    let text = "mirrors need directories for new segments on two disks";
     let advice = "add a directory on another disk, or set the option redundancy to none";
     Err(Error::new(ErrorKind::Invalid, text).at(&directories.root).with_advice(advice))
 }

@@ -8,7 +8,7 @@ use crate::directory::drive::{Depth, Drive};
 use crate::directory::retention::{
     Directory, Pressure, Usage, describe_early_force, evaluate, probe_delay_ms,
 };
-use crate::disk::Space;
+use crate::disk::{Disk, Space};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::millis;
 
@@ -283,6 +283,9 @@ fn copy_health(drive: &Drive, directory: &mut Directory) {
     }
     directory.slow = if directory.has_writing_role() { drive.slowness() } else { None };
     if let Some((device, inode)) = drive.identity() {
+        if directory.device != device {
+            directory.whole_disk = drive.disk.whole_disk(&drive.path, device);
+        }
         directory.device = device;
         directory.inode = inode;
     }

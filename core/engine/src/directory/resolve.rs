@@ -268,7 +268,8 @@ fn resolve_requested(
     };
     let role = requested.role.unwrap_or(entry.role);
     let Stat { canonical: path, device, inode, .. } = stat;
-    Ok(Directory { path, device, inode, role, offline, ..entry })
+    let whole_disk = disk.whole_disk(&path, device);
+    Ok(Directory { path, device, whole_disk, inode, role, offline, ..entry })
 }
 
 /// Returns the id in the label of a directory, if it has one.
@@ -339,7 +340,8 @@ fn add_registered(
                     None => reason_if_unmounted(disk, root, registry, &stat)?,
                 };
                 let Stat { canonical: path, device, inode, .. } = stat;
-                Directory { path, device, inode, offline, ..entry.clone() }
+                let whole_disk = disk.whole_disk(&path, device);
+                Directory { path, device, whole_disk, inode, offline, ..entry.clone() }
             }
         });
     }

@@ -274,6 +274,12 @@ pub trait Disk: Send + Sync + Debug {
         None
     }
 
+    /// Returns the number of the disk that has the [`Stat::device`] of `path`, if the system knows
+    /// one. Partitions, volumes and subvolumes of one disk share it. Never waits for that disk.
+    fn whole_disk(&self, _path: &Path, _device: u64) -> Option<u64> {
+        None
+    }
+
     /// Returns the label that was set by [`Disk::set_label`].
     fn label(&self, dir: &Path) -> Result<Option<String>>;
 

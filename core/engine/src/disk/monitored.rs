@@ -123,6 +123,10 @@ impl Disk for MonitoredDisk {
         self.monitor.disk.progress(path, device)
     }
 
+    fn whole_disk(&self, path: &Path, device: u64) -> Option<u64> {
+        self.monitor.disk.whole_disk(path, device)
+    }
+
     fn is_read_only(&self, path: &Path) -> bool {
         self.monitor.disk.is_read_only(path)
     }

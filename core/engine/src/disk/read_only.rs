@@ -79,6 +79,10 @@ impl Disk for ReadOnlyDisk {
         self.disk.space(path)
     }
 
+    fn whole_disk(&self, path: &Path, device: u64) -> Option<u64> {
+        self.disk.whole_disk(path, device)
+    }
+
     fn is_read_only(&self, path: &Path) -> bool {
         self.disk.is_read_only(path)
     }

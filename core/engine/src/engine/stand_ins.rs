@@ -8,11 +8,12 @@ use std::sync::Arc;
 use super::Engine;
 use super::losses::announce_return;
 use crate::directory::retention::Directory;
-use crate::directory::{ChangeGuard, FoundMirrors, Removal, has_shape};
+use crate::directory::{ChangeGuard, Directories, FoundMirrors, Removal, has_shape};
 use crate::disk::EntryKind;
 use crate::error::Result;
 use crate::files::segment::name::{parse_segment_file, segment_name};
 use crate::files::segment::{Mirror, Segment, SegmentLocation, is_mirror};
+use crate::files::{MIRRORS, private_dir};
 use crate::log::{LogState, MirrorGuard, clear_failure, review_folders};
 
 /// Returns true if the store has the option `redundancy`, or has had it.
@@ -145,12 +146,20 @@ fn promote(engine: &Engine, mirror: &Arc<Mirror>, stand_in: &Arc<Segment>) -> Re
     outcome
 }
 
-/// Lists the mirrors of a read-only store again, because its writer changes them.
-pub(crate) fn reload_mirrors(engine: &Engine) -> Result<()> {
-    let Some(found) = FoundMirrors::find(&engine.directories)? else { return Ok(()) };
-    let mirrors = found.valid(&engine.directories, engine.log.flushed());
+/// Lists the mirrors of a read-only store again, because its writer changes them and its
+/// `directories`. Returns false if the store has never had any.
+pub(crate) fn reload_mirrors(engine: &Engine, directories: &Directories) -> Result<bool> {
+    if !uses_mirrors(engine)
+        && engine.disk.stat(&private_dir(&engine.root).join(MIRRORS))?.is_none()
+    {
+        return Ok(false);
+    }
+    engine.log.mirrors.set_used();
+    let mut found = FoundMirrors::list(directories)?;
+    found.validity = MirrorGuard::new(&engine.log).follow(found.validity);
+    let mirrors = found.valid(directories, engine.log.flushed());
     let mut segments = engine.log.segments.write();
     segments.remove_mirrors(|_| true);
     segments.add_mirrors(mirrors);
-    Ok(())
+    Ok(true)
 }

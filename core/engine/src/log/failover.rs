@@ -102,8 +102,8 @@ pub(crate) fn directories_beside_mirrors(log: &Log, base: Position) -> Vec<u64> 
     let registry = log.directories.registry();
     let mut ids = Vec::new();
     for mirror in log.snapshot().mirrors_at(base) {
-        let device = registry.find(mirror.file.directory()).map(|row| row.device);
-        let beside = registry.directories.iter().filter(|row| Some(row.device) == device);
+        let disk = registry.find(mirror.file.directory()).map(|row| row.disk());
+        let beside = registry.directories.iter().filter(|row| Some(row.disk()) == disk);
         ids.extend(beside.map(|row| row.id));
     }
     ids

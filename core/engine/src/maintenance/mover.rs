@@ -192,7 +192,7 @@ impl Mover {
     pub fn report_redundancy(&self) -> RedundancyReport {
         let engine = &self.engine;
         if engine.options.read_only
-            && let Err(error) = reload_mirrors(engine)
+            && let Err(error) = reload_mirrors(engine, &engine.directories)
         {
             log::debug!("cannot list the mirrors again: {error}");
         }
@@ -554,7 +554,7 @@ impl Mover {
             .iter()
             .map(|segment| (segment.base(), segment.directory(), segment.allocated_bytes()));
         MovePlanner::new(directories, places, self.engine.directories.segment_len())
-            .apart_from(Layout::of(&self.engine).devices_of_mirrors())
+            .apart_from(Layout::of(&self.engine).disks_of_mirrors())
     }
 
     /// Takes the next move that is still possible from the schedule, and creates the file of its

@@ -35,7 +35,7 @@ macro_rules! store_options {
     /// proportion to free space) or `hash` (rendezvous hashing).
     placement: Placement = "rocketmq";
     /// How messages are protected against the loss of a disk: `none`, or `mirror` (each durable
-    /// message is on two file systems, which takes twice the space). Existing segments follow a
+    /// message is on two disks, which takes twice the space). Existing segments follow a
     /// change in the background.
     redundancy: Redundancy = "none";
     /// Length of the segment files of a new store; an existing store keeps its length. 0 selects

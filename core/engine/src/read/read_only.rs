@@ -19,10 +19,10 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::watermark::Published;
 use crate::directory::{
-    Directories, SavedWatermarks, ValidEnds, drop_applied_cuts, find_next_segment, read_registry,
-    registry_path,
+    Directories, Inventory, SavedWatermarks, ValidEnds, drop_applied_cuts, find_next_segment,
+    list_stand_ins, read_registry, registry_path,
 };
-use crate::disk::{is_not_found, ok_unless_exhausted};
+use crate::disk::{is_device_error, is_not_found, ok_unless_exhausted};
 use crate::engine::Engine;
 use crate::engine::backfill::read_offset_table;
 use crate::engine::background::{Next, Workers};
@@ -32,6 +32,7 @@ use crate::engine::expirations::load_expirations;
 use crate::engine::losses::{
     follow_restored, known_losses, load_losses, losses_path, offline_gaps, read_losses,
 };
+use crate::engine::stand_ins::reload_mirrors;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{Prefix, PrefixState, Segment, SegmentList, SegmentLocation};
 use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
@@ -652,6 +653,7 @@ impl ReadOnlyView {
         valid_ends.acknowledged = acknowledged;
         let mut inventory = directories.inventory_again(watermarks.as_ref(), valid_ends)?;
         inventory.check_files()?;
+        self.add_stand_ins(&directories, &mut inventory, start)?;
         inventory.segments.retain(|found| found.base < acknowledged);
         let lacks_records = watermarks.is_some_and(|saved| saved.flushed > scan.position());
         let mut end = self.known_end(scan).max(start);
@@ -694,6 +696,26 @@ impl ReadOnlyView {
             *scan = Scan::new(engine.log.snapshot(), scan.position());
         }
         Ok(changed)
+    }
+
+    /// Adds the mirrors from `start` on to an `inventory` that lacks a directory.
+    fn add_stand_ins(
+        &self,
+        directories: &Directories,
+        inventory: &mut Inventory,
+        start: Position,
+    ) -> Result<()> {
+        let registry = directories.registry();
+        let is_partial = registry.directories.iter().any(|row| row.is_missing());
+        if !is_partial || !reload_mirrors(&self.engine, directories)? {
+            return Ok(());
+        }
+        let snapshot = self.engine.log.snapshot();
+        let mut mirrors = snapshot.mirrors_in(&(start..Position::MAX_STORED)).to_vec();
+        // A partial mirror may lack records that were read from the file.
+        mirrors.retain(|one| one.is_complete() || snapshot.find(one.file.base()).is_none());
+        list_stand_ins(inventory, &registry, &mirrors);
+        Ok(())
     }
 
     /// Sets what the file of the known segment at `base` lacks. Returns true if that has changed.
@@ -758,9 +780,17 @@ impl ReadOnlyView {
     pub fn with_refresh<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
         self.release_without_thread();
         let mut start = self.engine.log.start();
+        let mut knows_mirrors = false;
         loop {
             let version = self.engine.losses.version();
-            let error = match read() {
+            let outcome = read();
+            if outcome.as_ref().is_err_and(is_bad_disk) && !knows_mirrors {
+                knows_mirrors = true;
+                if reload_mirrors(&self.engine, &self.engine.directories)? {
+                    continue;
+                }
+            }
+            let error = match outcome {
                 Err(error) if is_replaced_file(&error) && self.follow_queue_files() => continue,
                 Err(error) if error.kind() == ErrorKind::Offline => error,
                 outcome => return outcome,
@@ -792,6 +822,11 @@ fn is_back(engine: &Engine, found: &SegmentLocation, end: Position) -> bool {
 /// Returns true if `error` may mean that another file has taken the place of a known one.
 fn is_replaced_file(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Offline | ErrorKind::Corrupt)
+}
+
+/// Returns true if a mirror may have what a read could not get.
+fn is_bad_disk(error: &Error) -> bool {
+    error.kind() == ErrorKind::Offline || is_device_error(error)
 }
 
 /// Returns the end of the lost range that contains `position`, or else `position`.

@@ -4,17 +4,91 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::{cut_missing, set_aside};
-use crate::disk::ok_unless_exhausted;
 use crate::disk::slots::Slots;
+use crate::disk::{is_device_error, ok_unless_exhausted};
 use crate::error::Result;
 use crate::files::segment::name::segment_name;
-use crate::files::segment::{Mirror, Segment, SegmentList};
-use crate::log::{Scan, StopReason};
+use crate::files::segment::{Mirror, Segment, SegmentList, SegmentLocation, is_mirror};
+use crate::log::{Scan, StopReason, end_of_records};
 use crate::record::PADDING_BYTES;
 use crate::recovery::survey::{Survey, why_all_are_needed};
 
 /// The bytes that are taken from a mirror at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
+
+/// Lets intact mirrors take the place of the files that an opening cannot use: those of the wrong
+/// length, and those with a bad sector among the last records. Returns true if one was set aside,
+/// and the survey is outdated.
+pub(super) fn replace_bad_files(survey: &mut Survey) -> Result<bool> {
+    if survey.snapshot.mirrors().is_empty() {
+        return Ok(false);
+    }
+    let faults = survey.inventory.faults.iter().filter(|fault| fault.expected_len.is_some());
+    let mut bad: Vec<_> = faults.map(|fault| fault.found.clone()).collect();
+    bad.extend(unreadable_files(survey));
+    let mut has_changed = false;
+    for found in bad {
+        let Some(mirror) = intact_mirror(survey, found.base) else { continue };
+        let drives = survey.directories.drives();
+        if !survey.options.read_only && drives.is_writable(found.directory) {
+            let outcome = drives.keep_old_file(found.directory, &found.path);
+            has_changed |= ok_unless_exhausted(outcome)?.is_some();
+        } else if survey.options.read_only {
+            read_instead(survey, &mirror);
+        }
+    }
+    Ok(has_changed)
+}
+
+/// Returns the files that cannot be read where the opening looks for the end of the log.
+fn unreadable_files(survey: &Survey) -> Vec<SegmentLocation> {
+    let mut unreadable = Vec::new();
+    let checkpoint = survey.offset_table.as_ref().and_then(|table| table.last);
+    let from = checkpoint.map_or(Position::MAX_STORED, |(last, _)| last).min(replay_start(survey));
+    for segment in survey.snapshot.overlapping(from..Position::MAX_STORED) {
+        let has_prefix = survey.snapshot.prefix_at(segment.base()).is_some();
+        let mut scan =
+            Scan::new(SegmentList::new(vec![Arc::clone(segment)]), from.max(segment.base()));
+        if !has_prefix
+            && !is_mirror(segment)
+            && !survey.snapshot.mirrors_at(segment.base()).is_empty()
+            && scan.run(&mut |_| Ok(())).is_err_and(|error| is_device_error(&error))
+        {
+            unreadable.push(segment.location());
+        }
+    }
+    unreadable
+}
+
+/// Returns a mirror that has all durable records of the segment at `base`, and may take its place.
+fn intact_mirror(survey: &Survey, base: Position) -> Option<Arc<Mirror>> {
+    let partial = partial_mirrors(survey);
+    let may_serve = |mirror: &Arc<Mirror>| {
+        let is_acknowledged = survey.acknowledged.is_none_or(|end| mirror.file.end() <= end);
+        mirror.is_complete() && is_acknowledged
+            || partial.iter().any(|one| Arc::ptr_eq(one, mirror))
+    };
+    let is_intact = |mirror: &Arc<Mirror>| {
+        let end = end_of_records(&survey.directories, &mirror.file, base..mirror.end());
+        end.is_ok_and(|end| end >= mirror.end())
+    };
+    let mut mirrors = survey.snapshot.mirrors_at(base).iter();
+    mirrors.find(|mirror| may_serve(mirror) && is_intact(mirror)).cloned()
+}
+
+/// Makes `mirror` stand in for a file that a read-only store cannot set aside.
+fn read_instead(survey: &mut Survey, mirror: &Mirror) {
+    let base = mirror.file.base();
+    let inventory = &mut survey.inventory;
+    inventory.faults.retain(|fault| fault.found.base != base);
+    inventory.segments.retain(|found| found.base != base);
+    inventory.segments.push(mirror.file.location());
+    inventory.segments.sort_by_key(|found| found.base);
+    inventory.find_gaps_except(&survey.lost);
+    let mirrors = survey.snapshot.mirrors().to_vec();
+    survey.snapshot = survey.directories.segments(inventory);
+    survey.snapshot.add_mirrors(mirrors);
+}
 
 /// Gives the end of the log the files and the records that only its mirrors have. Returns true if
 /// files have changed their names, and the survey is outdated.
@@ -105,15 +179,20 @@ fn create_next(survey: &Survey, base: Position) -> Result<bool> {
     Ok(true)
 }
 
-/// Overwrites the invalid records since the last checkpoint by those of the mirrors, and returns
-/// the end of the valid ones. Nothing is flushed: the mirrors keep them until the log has been.
-fn merge_records(survey: &Survey) -> Result<Position> {
+/// Returns the position from which the records may not be durable, or not indexed.
+fn replay_start(survey: &Survey) -> Position {
     let checkpoint = survey.offset_table.as_ref().filter(|table| table.last.is_some());
     let from = checkpoint.map_or(survey.flushed(), |table| table.position.min(survey.flushed()));
     // A new root does not know where the last checkpoint was.
     let last = survey.snapshot.last().map_or(Position::ZERO, |last| last.base());
     let from = if survey.watermarks.is_some() { from } else { last };
-    let mut position = from.max(survey.first_base());
+    from.max(survey.first_base())
+}
+
+/// Overwrites the invalid records since the last checkpoint by those of the mirrors, and returns
+/// the end of the valid ones. Nothing is flushed: the mirrors keep them until the log has been.
+fn merge_records(survey: &Survey) -> Result<Position> {
+    let mut position = replay_start(survey);
     loop {
         let mut scan = Scan::new(survey.snapshot.clone(), position);
         let stop = scan.run(&mut |_| Ok(()))?;

@@ -13,7 +13,7 @@ use super::broker::adopt_queues;
 use super::gaps::{allow_gaps, end_at_unknown_gap, index_until_gap, settle_end};
 use super::kept::KeptDamage;
 use super::log_end::end_for_reader;
-use super::mirrors::complete_from_mirrors;
+use super::mirrors::{complete_from_mirrors, replace_bad_files};
 use super::new_root::restore_checkpoint;
 use super::offsets::former_starts;
 use super::renewal::renew_unfinished;
@@ -56,8 +56,9 @@ use crate::index::indexer::Indexer;
 use crate::index::key_index::KeyIndex;
 use crate::index::missing::Losses;
 use crate::log::{
-    DamageCause, DamagedRange, Log, LogState, Recovered, Status, Stuck, WatermarksFile, WritePath,
-    decode_damage, open_mirrors, resize, salvage, truncate_where_possible,
+    DamageCause, DamagedRange, Log, LogState, MirrorGuard, Recovered, Status, Stuck,
+    WatermarksFile, WritePath, decode_damage, open_mirrors, resize, salvage,
+    truncate_where_possible,
 };
 use crate::options::{Durability, OnDamage, Options, Redundancy};
 use crate::read::retry_reading;
@@ -326,6 +327,10 @@ impl Survey {
         gaps: Gaps,
     ) -> Result<Self> {
         let mut survey = Self::new(disk, clock, root, options)?;
+        while replace_bad_files(&mut survey)? {
+            drop(survey);
+            survey = Self::new(disk, clock, root, options)?;
+        }
         if extend_short_files(&survey)? {
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;
@@ -817,13 +822,15 @@ impl Survey {
 /// Makes the mirrors agree with the log, which was known to be `durable` up to a position.
 fn continue_mirrors(engine: &Engine, found: FoundMirrors, durable: Position) -> Result<()> {
     engine.log.mirrors.set_used();
-    if !engine.options.read_only {
-        engine.directories.probe();
-        open_mirrors(&engine.log, found, durable);
-        review_directories(engine, &engine.directories.begin_change()?);
-        // Only the options in them tell a new root that there are mirrors.
-        save_manifests(&engine.directories);
+    if engine.options.read_only {
+        MirrorGuard::new(&engine.log).follow(found.validity);
+        return Ok(());
     }
+    engine.directories.probe();
+    open_mirrors(&engine.log, found, durable);
+    review_directories(engine, &engine.directories.begin_change()?);
+    // Only the options in them tell a new root that there are mirrors.
+    save_manifests(&engine.directories);
     Ok(())
 }
 

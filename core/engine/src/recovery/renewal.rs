@@ -95,5 +95,5 @@ fn is_leaving(survey: &Survey, segment: &Segment) -> bool {
     // If no directory is missing, the failover has made no copy, which would take precedence.
     is_moving(segment.path())
         || has_failed && !survey.is_complete()
-        || survey.snapshot.prefix_at(segment.base()).is_some()
+        || survey.snapshot.prefix_at(segment.base()).is_some_and(|prefix| !prefix.is_lost())
 }

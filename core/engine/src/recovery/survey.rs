@@ -1,6 +1,5 @@
 //! What is on disk before a store is opened or verified: its files, and its saved state.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -11,8 +10,8 @@ use crate::directory::Registry;
 use crate::directory::{
     Directories, FoundMirrors, Inventory, SavedWatermarks, claim_links, create_root,
     default_directory, drop_applied_cuts, drop_outdated_cuts, holds_segments, is_lost,
-    manifest_watermarks, read_registry, refuse_dledger_root, refuse_segment_directory,
-    set_manifest_start, split_lists, with_reserve, write_registry,
+    list_stand_ins, manifest_watermarks, read_registry, refuse_dledger_root,
+    refuse_segment_directory, set_manifest_start, split_lists, with_reserve, write_registry,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
@@ -255,30 +254,12 @@ fn add_mirrors(survey: &mut Survey, start: Position) {
     }
     let mut mirrors = found.valid(&survey.directories, flushed);
     mirrors.retain(|mirror| start < mirror.file.end());
-    mirrors.sort_by_key(|mirror| Reverse(mirror.file.base()));
     let is_partial = registry.directories.iter().any(|row| row.is_missing());
-    let segments = &mut survey.inventory.segments;
-    let count = segments.len();
-    for mirror in &mirrors {
-        let file = &mirror.file;
-        let Err(at) = segments.binary_search_by_key(&file.base(), |found| found.base) else {
-            continue;
-        };
-        // A writer gives a partial mirror the name of its segment instead.
-        let is_usable = mirror.is_complete() || survey.options.read_only && is_partial;
-        // A broker deletes the first segments. Their mirrors must not leave a gap.
-        let is_joined = at > 0 || segments.first().is_none_or(|first| first.base == file.end());
-        if is_usable
-            && (is_joined || is_partial)
-            && survey.acknowledged.is_none_or(|end| file.end() <= end)
-            && !registry.is_given_up(file.base())
-            && survey.inventory.faults.iter().all(|fault| fault.found.base != file.base())
-        {
-            segments.insert(at, file.location());
-        }
-    }
-    if segments.len() > count {
-        survey.inventory.find_gaps_except(&survey.lost);
+    let mut usable = mirrors.clone();
+    // A writer gives a partial mirror the name of its segment instead.
+    usable.retain(|mirror| mirror.is_complete() || survey.options.read_only && is_partial);
+    usable.retain(|mirror| survey.acknowledged.is_none_or(|end| mirror.file.end() <= end));
+    if list_stand_ins(&mut survey.inventory, &registry, &usable) {
         survey.snapshot = survey.directories.segments(&survey.inventory);
     }
     survey.snapshot.add_mirrors(mirrors);

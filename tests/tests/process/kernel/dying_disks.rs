@@ -1,7 +1,7 @@
 //! Twelve real file systems die one after the other under a fast writer, a reader and a consumer
 //! of jobs. Requires root; skipped otherwise.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -194,6 +194,43 @@ fn with_mirrors_every_disk_is_destroyed_and_replaced_in_turn() {
         }
     }
     store.close().unwrap();
+}
+
+#[test]
+fn partitions_and_subvolumes_of_one_disk_do_not_mirror_each_other() {
+    let top = tempfile::tempdir().unwrap();
+    let mount = || {
+        unshare_mounts()?;
+        let partitions = Mount::partitions(&top.path().join("split"), 64 << 20)?;
+        Ok((partitions, Mount::image(&top.path().join("btrfs"), Kind::Btrfs, 256 << 20)?))
+    };
+    let Some((partitions, btrfs)) = mounted("partitions", mount()) else { return };
+    let disks = [
+        partitions.each_ref().map(|one| one.dir().join("log")),
+        ["a", "b"].map(|name| btrfs.subvolume(name).unwrap().join("log")),
+    ];
+    let options = Options::new().segment_size(1 << 20).redundancy(Redundancy::Mirror);
+    for (number, dirs) in disks.iter().enumerate() {
+        let dirs = dirs.iter().map(|dir| dir.with_file_name("alone"));
+        let options = dirs.fold(options.clone(), Options::directory);
+        let error = Store::open(top.path().join(format!("root{number}")), options).unwrap_err();
+        assert!(error.to_string().contains("two disks"), "{error}");
+    }
+    let options = disks.as_flattened().iter().fold(options, Options::directory);
+    let store = Store::open(top.path().join("root"), options).unwrap();
+    let mut appended = 0;
+    for _ in 0..8 {
+        append_round(&store, &mut appended);
+    }
+    store.flush().unwrap();
+    for segment in store.segments().unwrap() {
+        let other = &disks[usize::from(!segment.path.starts_with(btrfs.dir()))];
+        let has_mirror = |dir: &PathBuf| {
+            let path = dir.with_extension("mirror").join(segment.path.file_name().unwrap());
+            ["mirror", "part"].iter().any(|kind| path.with_extension(kind).exists())
+        };
+        assert!(other.iter().any(has_mirror), "{segment:?}");
+    }
 }
 
 #[test]

@@ -31,6 +31,8 @@ pub struct Directory {
     pub thresholds: Thresholds,
     /// Device number of its file system. Directories with the same number share its space.
     pub device: u64,
+    /// The number of the disk below that file system, if it is known: see [`Directory::disk`].
+    pub whole_disk: Option<u64>,
     /// Its inode number when it was found.
     pub inode: u64,
     /// The reason why the directory is offline, if it is: it is missing, or its disk is read-only,
@@ -91,6 +93,7 @@ impl Directory {
             is_root: false,
             thresholds: Thresholds::default(),
             device: 0,
+            whole_disk: None,
             inode: 0,
             offline: None,
             serves_reads: false,
@@ -133,6 +136,11 @@ impl Directory {
     /// Returns false if its disk is known to have less free space than a segment takes.
     pub(crate) fn fits_segment(&self) -> bool {
         self.usage.is_none_or(|usage| usage.available_bytes() >= self.segment_len)
+    }
+
+    /// Returns a number that is the same for all directories that die with one disk.
+    pub(crate) fn disk(&self) -> u64 {
+        self.whole_disk.unwrap_or(self.device)
     }
 
     /// Returns true if both directories are online and on one disk. A directory whose usage was set

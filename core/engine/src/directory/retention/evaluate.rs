@@ -68,7 +68,7 @@ fn above(level: Pressure) -> impl Fn(&&Directory) -> bool {
 fn lacks_room(on: Quantifier, writers: &[&Directory], level: Pressure, options: &Options) -> bool {
     let disks_below = |level: Option<Pressure>| {
         let below = writers.iter().filter(|row| level.is_none_or(|level| row.pressure < level));
-        below.map(|row| row.device).collect::<BTreeSet<_>>().len()
+        below.map(|row| row.disk()).collect::<BTreeSet<_>>().len()
     };
     let needs_two = options.redundancy != Redundancy::None && disks_below(None) > 1;
     on.holds(writers, above(level)) || needs_two && disks_below(Some(level)) < 2

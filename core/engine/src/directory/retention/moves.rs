@@ -40,7 +40,7 @@ pub(crate) struct MovePlanner {
     bytes: BTreeMap<Position, u64>,
     /// The number of segments in each directory after the moves.
     counts: Vec<usize>,
-    /// The device of the mirror of each segment that has one, by its base.
+    /// The disk of the mirror of each segment that has one, by its base.
     mirrors: BTreeMap<Position, u64>,
     segment_len: u64,
     moves: Vec<Move>,
@@ -67,7 +67,7 @@ impl MovePlanner {
         Self { directories, bases, bytes, counts, mirrors, segment_len, moves: Vec::new() }
     }
 
-    /// Keeps each segment off the device that `mirrors` has for its base.
+    /// Keeps each segment off the disk that `mirrors` has for its base.
     pub(crate) fn apart_from(self, mirrors: BTreeMap<Position, u64>) -> Self {
         Self { mirrors, ..self }
     }
@@ -94,7 +94,7 @@ impl MovePlanner {
     /// Returns true if the directory at `at` can take the segment at `base`.
     fn may_take(&self, at: usize, base: Position) -> bool {
         let directory = &self.directories[at];
-        directory.has_room(self.bytes[&base]) && self.mirrors.get(&base) != Some(&directory.device)
+        directory.has_room(self.bytes[&base]) && self.mirrors.get(&base) != Some(&directory.disk())
     }
 
     /// Returns the moves that the roles of the directories demand, as far as there is room:
@@ -165,8 +165,8 @@ impl MovePlanner {
     /// Returns the index of the last segment of one directory whose mirror is not on the other's
     /// disk.
     fn next_to_move(&self, from: usize, to: usize) -> Option<usize> {
-        let device = self.directories[to].device;
-        self.bases[from].iter().rposition(|base| self.mirrors.get(base) != Some(&device))
+        let disk = self.directories[to].disk();
+        self.bases[from].iter().rposition(|base| self.mirrors.get(base) != Some(&disk))
     }
 
     fn improves_balance(&self, from: usize, to: usize) -> bool {

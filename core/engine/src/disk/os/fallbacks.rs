@@ -116,3 +116,7 @@ pub fn reserves_on_fault(_file: &File) -> bool {
 pub fn device_progress(_path: &Path, _device: u64) -> Option<u64> {
     None
 }
+
+pub fn whole_disk(_path: &Path, _device: u64) -> Option<u64> {
+    None
+}

@@ -308,6 +308,10 @@ impl Disk for OsDisk {
         system::device_progress(path, device)
     }
 
+    fn whole_disk(&self, path: &Path, device: u64) -> Option<u64> {
+        system::whole_disk(path, device)
+    }
+
     fn is_read_only(&self, path: &Path) -> bool {
         calls::is_read_only(path)
     }

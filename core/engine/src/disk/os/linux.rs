@@ -1,6 +1,7 @@
 //! System calls and flags that only Linux has. `fallbacks.rs` replaces them on other systems.
 #![allow(unsafe_code)]
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::num::NonZeroU64;
@@ -15,7 +16,7 @@ use memmap2::{Advice, MmapMut, MmapRaw};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{
     AtFlags, CWD, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, fcntl_getfl, fcntl_setfl,
-    fstatfs, linkat, major, minor, seek, syncfs,
+    fstatfs, linkat, major, makedev, minor, seek, syncfs,
 };
 use rustix::io::{Errno, retry_on_intr};
 use rustix::param::page_size;
@@ -264,19 +265,43 @@ pub fn fill_random(bytes: &mut [u8; 8]) -> io::Result<()> {
 
 /// See [`Disk::progress`](crate::disk::Disk::progress).
 pub fn device_progress(path: &Path, device: u64) -> Option<u64> {
+    let devices = block_devices(path, device)?;
+    devices.iter().filter_map(|dir| completed_requests(dir)).reduce(u64::wrapping_add)
+}
+
+/// See [`Disk::whole_disk`](crate::disk::Disk::whole_disk).
+pub fn whole_disk(path: &Path, device: u64) -> Option<u64> {
+    block_devices(path, device)?.iter().filter_map(|dir| disk_below(dir)).min()
+}
+
+/// Returns the directories in sysfs of the devices that have the file system at `path`.
+fn block_devices(path: &Path, device: u64) -> Option<Vec<PathBuf>> {
     if major(device) != 0 {
-        let dir = format!("/sys/dev/block/{}:{}", major(device), minor(device));
-        return completed_requests(Path::new(&dir));
+        return Some(vec![format!("/sys/dev/block/{}:{}", major(device), minor(device)).into()]);
     }
     // btrfs invents its numbers, and may have several devices.
     let mut systems = std::fs::read_dir("/sys/fs/btrfs").ok()?.flatten();
-    systems.find_map(|system| {
-        let devices = system.path().join("devices");
-        let all = std::fs::read_dir(&devices).ok()?.flatten();
-        let busy = all.filter_map(|device| completed_requests(&device.path()));
-        let completed = busy.reduce(u64::wrapping_add)?;
-        devices.join(btrfs_source(path)?.file_name()?).exists().then_some(completed)
-    })
+    let source = btrfs_source(path)?;
+    let name = source.file_name()?;
+    let system = systems.find(|system| system.path().join("devices").join(name).exists())?;
+    let devices = std::fs::read_dir(system.path().join("devices")).ok()?.flatten();
+    Some(devices.map(|device| device.path()).collect())
+}
+
+/// Returns the number of the only disk below the device with this `dir` in sysfs. An array of
+/// several disks counts as one.
+pub(super) fn disk_below(dir: &Path) -> Option<u64> {
+    if dir.join("partition").exists() {
+        return disk_below(std::fs::canonicalize(dir).ok()?.parent()?);
+    }
+    let lower = std::fs::read_dir(dir.join("slaves")).into_iter().flatten().flatten();
+    let disks: BTreeSet<_> = lower.map(|device| disk_below(&device.path())).collect();
+    if disks.len() == 1 {
+        return *disks.first()?;
+    }
+    let text = std::fs::read_to_string(dir.join("dev")).ok()?;
+    let (major, minor) = text.trim().split_once(':')?;
+    Some(makedev(major.parse().ok()?, minor.parse().ok()?))
 }
 
 /// Returns the device that is mounted at `path` or above it, if that has btrfs.

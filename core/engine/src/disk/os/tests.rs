@@ -587,3 +587,29 @@ fn sync_updates_the_modification_time() {
     writer.put(0, b"and again").unwrap();
     assert!(is_changed(&|| file.sync_range(&map, 0..4096)));
 }
+
+/// The kernels of test machines often lack the device mapper, so this imitates its part of sysfs.
+#[cfg(not(fallbacks))]
+#[test]
+fn volumes_count_as_the_disk_or_the_array_below_them() {
+    let top = temporary();
+    let add = |path: &str, minor: u32, lower: &[&str]| {
+        let dir = top.path().join(path);
+        fs::create_dir_all(dir.join("slaves")).unwrap();
+        fs::write(dir.join("dev"), format!("8:{minor}\n")).unwrap();
+        if path.contains('/') {
+            fs::write(dir.join("partition"), "1\n").unwrap();
+        }
+        for (number, other) in lower.iter().enumerate() {
+            symlink(top.path().join(other), dir.join(format!("slaves/{number}"))).unwrap();
+        }
+        system::disk_below(&dir).map(rustix::fs::minor)
+    };
+    assert_eq!(add("sda", 0, &[]), Some(0));
+    assert_eq!(add("sda/sda1", 1, &[]), Some(0));
+    assert_eq!(add("sda/sda2", 2, &[]), Some(0));
+    assert_eq!(add("sdb", 16, &[]), Some(16));
+    assert_eq!(add("volume", 20, &["sda/sda1", "sda/sda2"]), Some(0));
+    assert_eq!(add("array", 30, &["sda/sda1", "sdb"]), Some(30));
+    assert_eq!(add("encrypted", 40, &["array"]), Some(30));
+}

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::state::{OpenMirror, State};
 use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
-use crate::directory::keep_old_mirror;
+use crate::directory::{MirrorValidity, keep_old_mirror};
 use crate::error::Result;
 use crate::files::segment::Mirror;
 use crate::log::Log;
@@ -29,6 +29,15 @@ impl<'a> MirrorGuard<'a> {
     pub(super) fn folder_for_new(&self, id: u64) -> Option<&Path> {
         let folder = self.state.listed.get(&id)?.as_deref()?;
         (self.state.validity.end_of(id) == Position::MAX_STORED).then_some(folder)
+    }
+
+    /// Returns the later of the known record and one that a read-only store has `found`. Its
+    /// opening may have voided more than the file with the same number.
+    pub(crate) fn follow(&mut self, found: MirrorValidity) -> MirrorValidity {
+        if self.state.validity.number < found.number {
+            self.state.validity = found;
+        }
+        self.state.validity.clone()
     }
 
     /// Returns true if all mirrors of the directory `id` are known.

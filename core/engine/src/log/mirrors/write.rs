@@ -137,7 +137,7 @@ fn targets(
         };
         row.is_writer()
             && has_room
-            && row.device != home.device
+            && row.disk() != home.disk()
             && !avoided.contains(&row.id)
             && directories.drives().is_ready(row.id)
     });

@@ -77,9 +77,10 @@ pub fn heal_from_old_files(engine: &Engine) -> Result<()> {
 /// begins at the start of each. The `cleaner` may delete older segments to make room.
 ///
 /// # Errors
-/// `Locked` during another call, and `Offline` while the end of the log is unknown. Otherwise the
-/// first error, after all other segments were tried: `Foreign` if a source has another log, `Full`
-/// if no directory has room, or an error of a disk. Those of the sources are not reported.
+/// `Locked` during another call with sources, and `Offline` while the end of the log is unknown.
+/// Otherwise the first error, after all other segments were tried: `Foreign` if a source has
+/// another log, `Full` if no directory has room, or an error of a disk. Those of the sources are
+/// not reported.
 pub fn heal_ranges(
     engine: &Engine,
     ranges: &[Range<Position>],
@@ -87,7 +88,8 @@ pub fn heal_ranges(
     cleaner: Option<&Cleaner>,
 ) -> Result<Restoration> {
     engine.check_writable()?;
-    let _claim = Claim::take(engine)?;
+    // A restore waits for the store's own healing, which gives way to it.
+    let _claim = if sources.is_empty() { Claim::check(engine)? } else { Claim::take(engine)? };
     let _restoring = engine.losses.restoring.lock();
     engine.check_writable()?;
     if let Some(why) = engine.log.status.missing_end() {
@@ -119,13 +121,23 @@ pub fn heal_ranges(
 struct Claim<'a>(&'a Engine);
 
 impl<'a> Claim<'a> {
-    fn take(engine: &'a Engine) -> Result<Self> {
+    fn take(engine: &'a Engine) -> Result<Option<Self>> {
         if engine.losses.has_restore.swap(true, Ordering::AcqRel) {
-            return Err(
-                Error::new(ErrorKind::Locked, "another restore is running").at(&engine.root)
-            );
+            return Err(Self::refusal(engine));
         }
-        Ok(Self(engine))
+        Ok(Some(Self(engine)))
+    }
+
+    /// Fails like [`Claim::take`], but claims nothing.
+    fn check(engine: &Engine) -> Result<Option<Self>> {
+        if engine.losses.has_restore.load(Ordering::Acquire) {
+            return Err(Self::refusal(engine));
+        }
+        Ok(None)
+    }
+
+    fn refusal(engine: &Engine) -> Error {
+        Error::new(ErrorKind::Locked, "another restore is running").at(&engine.root)
     }
 }
 

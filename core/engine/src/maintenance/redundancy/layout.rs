@@ -52,7 +52,7 @@ impl Layout {
         let Some(other) = self.rows.get(&mirror.file.directory()) else { return false };
         !home.is_missing()
             && other.is_online()
-            && other.device != home.device
+            && other.disk() != home.disk()
             && !mirror.is_flawed()
             && mirror.end() >= self.flushed.min(segment.end())
     }
@@ -70,7 +70,7 @@ impl Layout {
     pub(super) fn must_leave(&self, id: u64, segment: &Segment) -> bool {
         let home = &self.rows[&segment.directory()];
         let takes_it = |row: &Directory| {
-            let is_apart = row.role == Role::Cold && row.device != home.device;
+            let is_apart = row.role == Role::Cold && row.disk() != home.disk();
             is_apart && row.is_writer() && row.has_room(segment.allocated_bytes())
         };
         match self.rows.get(&id).map(|row| row.role) {
@@ -101,16 +101,16 @@ impl Layout {
         !self.is_on || self.best_mirror(segment).is_some_and(|best| !Arc::ptr_eq(best, mirror))
     }
 
-    /// Returns the devices to which each segment must not move, by its base.
-    pub(crate) fn devices_of_mirrors(&self) -> BTreeMap<Position, u64> {
-        let mut devices = BTreeMap::new();
+    /// Returns the disks to which each segment must not move, by its base.
+    pub(crate) fn disks_of_mirrors(&self) -> BTreeMap<Position, u64> {
+        let mut disks = BTreeMap::new();
         for mirror in self.segments.mirrors().iter().filter(|_| self.is_on) {
             if let Some(row) = self.rows.get(&mirror.file.directory())
                 && row.is_online()
             {
-                devices.insert(mirror.file.base(), row.device);
+                disks.insert(mirror.file.base(), row.disk());
             }
         }
-        devices
+        disks
     }
 }

@@ -12,6 +12,7 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
+use spanlog_engine::maintenance::heal::needs;
 use spanlog_engine::options::millis;
 
 use crate::cursor::awaited::first_awaited;
@@ -145,7 +146,7 @@ impl Needs {
     /// a queue cannot be read. Looking up positions may read files.
     ///
     /// `stuck_at` is the position of a record that cannot be indexed, if there is one. While the
-    /// store `awaits_restore`, the log must not start after the jobs that return.
+    /// store `awaits_restore`, the log must not start after skipped jobs that may return.
     pub fn holders(
         &self,
         engine: &Engine,
@@ -154,7 +155,10 @@ impl Needs {
         awaits_restore: &dyn Fn() -> bool,
     ) -> Vec<Holder> {
         // The restore may begin or end during the search.
-        let had_to_wait = awaits_restore();
+        let has_skipped =
+            self.skipped.values().chain([&self.skipped_copies]).any(|all| !all.is_empty());
+        let had_to_wait = has_skipped && awaits_restore();
+        let first_missing = if had_to_wait { needs(engine).into_iter().next() } else { None };
         let settings = &self.settings;
         let position = |queue: Option<&Arc<ConsumeQueue>>, offset: Option<u64>| {
             let queue = queue?;
@@ -184,7 +188,8 @@ impl Needs {
                 first_awaited(engine, &copies, &self.skipped_copies),
             ));
         }
-        if had_to_wait || awaits_restore() {
+        jobs.extend(first_missing.map(|range| range.start));
+        if has_skipped && !had_to_wait && awaits_restore() {
             jobs.push(engine.log().start());
         }
         let queue = engine.queues().find(&dead_letter_topic(&entry.name), 0);

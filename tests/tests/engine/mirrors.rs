@@ -192,6 +192,7 @@ fn an_open_reader_continues_in_the_mirrors() {
         machine.disk.set_conditions(conditions);
         append(&store, 2 * COUNT..3 * COUNT);
         store.flush().unwrap();
+        machine.probe_after(&store, 1000);
         reader.refresh().unwrap();
         check(&reader, 0..3 * COUNT);
     }

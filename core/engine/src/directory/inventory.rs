@@ -157,18 +157,20 @@ impl Inventory {
 
     /// Fails if a segment that starts in `durable` was replaced with an empty file or a directory.
     pub fn check_not_emptied(&self, durable: Range<Position>) -> Result<()> {
-        for path in self.redundant.iter().chain(&self.ignored) {
-            if let Some(name) = path.file_name()
-                && let Some(name) = name.to_str()
-                && let Some(base) = parse_segment_name(name)
-                && durable.contains(&base)
-                && self.segments.iter().all(|found| found.base != base)
-            {
-                let text = "the segment is empty or not a regular file";
-                return Err(Error::new(ErrorKind::Corrupt, text).at(path));
-            }
-        }
-        Ok(())
+        let Some((_, path)) = self.emptied(durable).next() else { return Ok(()) };
+        Err(Error::new(ErrorKind::Corrupt, "the segment is empty or not a regular file").at(path))
+    }
+
+    /// Returns the bases and the paths of those segments.
+    pub(crate) fn emptied(
+        &self,
+        durable: Range<Position>,
+    ) -> impl Iterator<Item = (Position, &PathBuf)> {
+        self.redundant.iter().chain(&self.ignored).filter_map(move |path| {
+            let base = parse_segment_name(path.file_name()?.to_str()?)?;
+            let is_missing = || self.segments.iter().all(|found| found.base != base);
+            if durable.contains(&base) && is_missing() { Some((base, path)) } else { None }
+        })
     }
 
     fn list(&mut self, disk: &dyn Disk, directory: &Directory) -> Result<()> {

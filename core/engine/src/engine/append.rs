@@ -305,12 +305,13 @@ pub fn mirror_changes(engine: &Engine) -> Result<()> {
     {
         return Ok(());
     }
-    if engine.log.admit(Purpose::Changes).is_err() {
+    if engine.log.admit(Purpose::Changes).is_err_and(|error| error.kind() != ErrorKind::Full) {
         return Ok(());
     }
+    // A full log may have the changes already.
     match log_changes(engine) {
-        Err(error) if error.kind() == ErrorKind::Full => Ok(()),
-        logged => logged.and_then(|()| engine.log.flush_to(engine.log.appended())),
+        Err(error) if error.kind() != ErrorKind::Full => Err(error),
+        _ => engine.log.flush_to(engine.log.appended()),
     }
 }
 

@@ -214,7 +214,7 @@ fn add_earliest(
         slots[(offset - first) as usize] = Some(entry);
     }
     let _indexing = engine.indexer.lock();
-    queue.replace_entries(first, &slots, range, engine.log.appended())?;
+    queue.replace_entries(first, &slots, range, engine.indexed())?;
     queue.lower_min(new_min);
     Ok(())
 }

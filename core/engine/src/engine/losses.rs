@@ -669,7 +669,7 @@ pub(super) fn remove_entries(engine: &Engine, lost: &Range<Position>) -> Result<
         })?;
         if first < end {
             let fillers = vec![None; (end - first) as usize];
-            queue.replace_entries(first, &fillers, lost, engine.log.appended())?;
+            queue.replace_entries(first, &fillers, lost, engine.indexed())?;
         }
     }
     Ok(())

@@ -146,14 +146,14 @@ fn promote(engine: &Engine, mirror: &Arc<Mirror>, stand_in: &Arc<Segment>) -> Re
     outcome
 }
 
-/// Lists the mirrors of a read-only store again, because its writer changes them and its
-/// `directories`. Returns false if the store has never had any.
-pub(crate) fn reload_mirrors(engine: &Engine, directories: &Directories) -> Result<bool> {
-    if !uses_mirrors(engine)
-        && engine.disk.stat(&private_dir(&engine.root).join(MIRRORS))?.is_none()
-    {
-        return Ok(false);
-    }
+/// Like [`uses_mirrors`], for a read-only store, whose writer may have set the option since.
+pub(crate) fn has_had_mirrors(engine: &Engine) -> bool {
+    let record = private_dir(&engine.root).join(MIRRORS);
+    uses_mirrors(engine) || matches!(engine.disk.stat(&record), Ok(Some(_)))
+}
+
+/// Lists the mirrors of such a store again, because its writer changes them and its `directories`.
+pub(crate) fn reload_mirrors(engine: &Engine, directories: &Directories) -> Result<()> {
     engine.log.mirrors.set_used();
     let mut found = FoundMirrors::list(directories)?;
     found.validity = MirrorGuard::new(&engine.log).follow(found.validity);
@@ -161,5 +161,5 @@ pub(crate) fn reload_mirrors(engine: &Engine, directories: &Directories) -> Resu
     let mut segments = engine.log.segments.write();
     segments.remove_mirrors(|_| true);
     segments.add_mirrors(mirrors);
-    Ok(true)
+    Ok(())
 }

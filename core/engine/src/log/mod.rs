@@ -102,7 +102,7 @@ pub(crate) use mirrors::{
     MirrorGuard, Mirrors, OpenMirror, Room, adopt_mirror, copy_to_mirror, create_mirror,
     discard_mirrors, open_mirrors, review_folders, update_mirrors,
 };
-pub(crate) use prefix::{OldFile, end_of_records, renew_placeholder, write_placeholder};
+pub(crate) use prefix::{OldFile, renew_placeholder, write_placeholder};
 pub(crate) use recover::{end_of_written, lacks_only_head};
 pub(crate) use relocate::{BadSectors, Relocation, finish_move, is_spoiled, old_files_of};
 pub(crate) use renew::{KnownEnd, renew_segment};

@@ -359,7 +359,7 @@ pub(super) fn replace_torn(
 }
 
 /// Returns the end of the valid records that begin in `range`, up to the first invalid one.
-pub(crate) fn end_of_records(
+pub(super) fn end_of_records(
     directories: &Directories,
     segment: &Arc<Segment>,
     range: Range<Position>,

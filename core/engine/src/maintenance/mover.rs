@@ -21,7 +21,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, Step, sleep};
 use crate::engine::damage::{load_damage, review_damage, save_damage};
 use crate::engine::losses::offline_gaps;
-use crate::engine::stand_ins::{reload_mirrors, uses_mirrors};
+use crate::engine::stand_ins::{has_had_mirrors, reload_mirrors, uses_mirrors};
 use crate::engine::torn::take_back_prefix;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
@@ -192,6 +192,7 @@ impl Mover {
     pub fn report_redundancy(&self) -> RedundancyReport {
         let engine = &self.engine;
         if engine.options.read_only
+            && has_had_mirrors(engine)
             && let Err(error) = reload_mirrors(engine, &engine.directories)
         {
             log::debug!("cannot list the mirrors again: {error}");

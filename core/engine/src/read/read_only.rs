@@ -32,9 +32,11 @@ use crate::engine::expirations::load_expirations;
 use crate::engine::losses::{
     follow_restored, known_losses, load_losses, losses_path, offline_gaps, read_losses,
 };
-use crate::engine::stand_ins::reload_mirrors;
+use crate::engine::stand_ins::{has_had_mirrors, reload_mirrors};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Prefix, PrefixState, Segment, SegmentList, SegmentLocation};
+use crate::files::segment::{
+    Prefix, PrefixState, Segment, SegmentList, SegmentLocation, is_mirror,
+};
 use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
 use crate::index::checkpoint::MissingRange;
 use crate::index::consume_queue::placeholders::adopt_files;
@@ -652,8 +654,13 @@ impl ReadOnlyView {
         let watermarks = self.saved_watermarks()?;
         valid_ends.acknowledged = acknowledged;
         let mut inventory = directories.inventory_again(watermarks.as_ref(), valid_ends)?;
+        let known = engine.log.snapshot();
+        inventory
+            .faults
+            .retain(|fault| !known.find(fault.found.base).is_some_and(|one| is_mirror(one)));
+        drop(known);
         inventory.check_files()?;
-        self.add_stand_ins(&directories, &mut inventory, start)?;
+        self.add_stand_ins(&directories, &mut inventory, start..acknowledged)?;
         inventory.segments.retain(|found| found.base < acknowledged);
         let lacks_records = watermarks.is_some_and(|saved| saved.flushed > scan.position());
         let mut end = self.known_end(scan).max(start);
@@ -698,20 +705,22 @@ impl ReadOnlyView {
         Ok(changed)
     }
 
-    /// Adds the mirrors from `start` on to an `inventory` that lacks a directory.
+    /// Adds the mirrors within `range` to an `inventory` that lacks a directory.
     fn add_stand_ins(
         &self,
         directories: &Directories,
         inventory: &mut Inventory,
-        start: Position,
+        range: Range<Position>,
     ) -> Result<()> {
         let registry = directories.registry();
         let is_partial = registry.directories.iter().any(|row| row.is_missing());
-        if !is_partial || !reload_mirrors(&self.engine, directories)? {
+        if !is_partial || !has_had_mirrors(&self.engine) {
             return Ok(());
         }
+        reload_mirrors(&self.engine, directories)?;
         let snapshot = self.engine.log.snapshot();
-        let mut mirrors = snapshot.mirrors_in(&(start..Position::MAX_STORED)).to_vec();
+        let mut mirrors = snapshot.mirrors_in(&range).to_vec();
+        mirrors.retain(|one| one.file.end() <= range.end);
         // A partial mirror may lack records that were read from the file.
         mirrors.retain(|one| one.is_complete() || snapshot.find(one.file.base()).is_none());
         list_stand_ins(inventory, &registry, &mirrors);
@@ -784,9 +793,12 @@ impl ReadOnlyView {
         loop {
             let version = self.engine.losses.version();
             let outcome = read();
-            if outcome.as_ref().is_err_and(is_bad_disk) && !knows_mirrors {
+            if outcome.as_ref().is_err_and(is_bad_disk)
+                && !knows_mirrors
+                && has_had_mirrors(&self.engine)
+            {
                 knows_mirrors = true;
-                if reload_mirrors(&self.engine, &self.engine.directories)? {
+                if self.directories().and_then(|all| reload_mirrors(&self.engine, &all)).is_ok() {
                     continue;
                 }
             }

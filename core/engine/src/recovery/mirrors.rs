@@ -8,8 +8,9 @@ use crate::disk::slots::Slots;
 use crate::disk::{is_device_error, ok_unless_exhausted};
 use crate::error::Result;
 use crate::files::segment::name::segment_name;
-use crate::files::segment::{Mirror, Segment, SegmentList, SegmentLocation, is_mirror};
-use crate::log::{Scan, StopReason, end_of_records};
+use crate::files::segment::{Mirror, Segment, SegmentList, is_mirror};
+use crate::log::{Scan, StopReason};
+use crate::options::OnDamage;
 use crate::record::PADDING_BYTES;
 use crate::recovery::survey::{Survey, why_all_are_needed};
 
@@ -24,24 +25,41 @@ pub(super) fn replace_bad_files(survey: &mut Survey) -> Result<bool> {
         return Ok(false);
     }
     let faults = survey.inventory.faults.iter().filter(|fault| fault.expected_len.is_some());
-    let mut bad: Vec<_> = faults.map(|fault| fault.found.clone()).collect();
-    bad.extend(unreadable_files(survey));
+    let mut bad: Vec<_> = faults.map(|fault| fault.found.base).collect();
+    bad.extend(
+        survey.inventory.emptied(survey.first_base()..survey.flushed()).map(|(base, _)| base),
+    );
+    bad.extend(unreadable_segments(survey));
     let mut has_changed = false;
-    for found in bad {
-        let Some(mirror) = intact_mirror(survey, found.base) else { continue };
-        let drives = survey.directories.drives();
-        if !survey.options.read_only && drives.is_writable(found.directory) {
-            let outcome = drives.keep_old_file(found.directory, &found.path);
-            has_changed |= ok_unless_exhausted(outcome)?.is_some();
-        } else if survey.options.read_only {
+    for base in bad {
+        let Some(mirror) = intact_mirror(survey, base) else { continue };
+        if survey.options.read_only {
             read_instead(survey, &mirror);
+        } else {
+            has_changed |= ok_unless_exhausted(set_files_aside(survey, base))?.unwrap_or(false);
         }
     }
     Ok(has_changed)
 }
 
-/// Returns the files that cannot be read where the opening looks for the end of the log.
-fn unreadable_files(survey: &Survey) -> Vec<SegmentLocation> {
+/// Sets all files of the segment at `base` aside, and returns true if there were any. The old file
+/// of a failover goes first, or it would take the place of its copy.
+fn set_files_aside(survey: &Survey, base: Position) -> Result<bool> {
+    let drives = survey.directories.drives();
+    let mut files = drives.files_of(base)?;
+    if files.iter().any(|file| !drives.is_writable(file.directory)) {
+        return Ok(false);
+    }
+    let saved = survey.watermarks.as_ref();
+    files.sort_by_key(|file| !saved.is_some_and(|saved| saved.has_failed(file.directory, base)));
+    for file in &files {
+        drives.keep_old_file(file.directory, &file.path)?;
+    }
+    Ok(!files.is_empty())
+}
+
+/// Returns the bases of the segments that cannot be read where the opening looks for the end.
+fn unreadable_segments(survey: &Survey) -> Vec<Position> {
     let mut unreadable = Vec::new();
     let checkpoint = survey.offset_table.as_ref().and_then(|table| table.last);
     let from = checkpoint.map_or(Position::MAX_STORED, |(last, _)| last).min(replay_start(survey));
@@ -49,12 +67,16 @@ fn unreadable_files(survey: &Survey) -> Vec<SegmentLocation> {
         let has_prefix = survey.snapshot.prefix_at(segment.base()).is_some();
         let mut scan =
             Scan::new(SegmentList::new(vec![Arc::clone(segment)]), from.max(segment.base()));
+        // A renewal also keeps the records that were not flushed.
+        let is_renewed =
+            survey.options.on_damage == OnDamage::Skip && survey.flushed() < segment.end();
         if !has_prefix
+            && !is_renewed
             && !is_mirror(segment)
             && !survey.snapshot.mirrors_at(segment.base()).is_empty()
             && scan.run(&mut |_| Ok(())).is_err_and(|error| is_device_error(&error))
         {
-            unreadable.push(segment.location());
+            unreadable.push(segment.base());
         }
     }
     unreadable
@@ -62,6 +84,14 @@ fn unreadable_files(survey: &Survey) -> Vec<SegmentLocation> {
 
 /// Returns a mirror that has all durable records of the segment at `base`, and may take its place.
 fn intact_mirror(survey: &Survey, base: Position) -> Option<Arc<Mirror>> {
+    let registry = survey.directories.registry();
+    // No mirror stands in for the first segment if a gap follows it.
+    let first = survey.snapshot.segments().iter().find(|segment| segment.base() != base);
+    if registry.is_given_up(base)
+        || first.is_some_and(|one| one.base() > base + registry.segment_len)
+    {
+        return None;
+    }
     let partial = partial_mirrors(survey);
     let may_serve = |mirror: &Arc<Mirror>| {
         let is_acknowledged = survey.acknowledged.is_none_or(|end| mirror.file.end() <= end);
@@ -69,8 +99,11 @@ fn intact_mirror(survey: &Survey, base: Position) -> Option<Arc<Mirror>> {
             || partial.iter().any(|one| Arc::ptr_eq(one, mirror))
     };
     let is_intact = |mirror: &Arc<Mirror>| {
-        let end = end_of_records(&survey.directories, &mirror.file, base..mirror.end());
-        end.is_ok_and(|end| end >= mirror.end())
+        let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(&mirror.file)]), base);
+        // After a crash, a partial one has more durable records than any file says.
+        let stop = scan.run(&mut |_| Ok(()));
+        matches!(stop, Ok(StopReason::Unwritten | StopReason::LastSegment))
+            && scan.position() >= mirror.end()
     };
     let mut mirrors = survey.snapshot.mirrors_at(base).iter();
     mirrors.find(|mirror| may_serve(mirror) && is_intact(mirror)).cloned()

@@ -245,9 +245,9 @@ impl<'a> Entries<'a> {
         let mut starts_earlier = false;
         for queue in engine.queues.all() {
             starts_earlier |= match self.queues.get(&(queue.topic().to_owned(), queue.id())) {
-                Some(change) => self.change_queue(engine, &queue, &change.new)?,
+                Some(change) => self.change_queue(&queue, &change.new)?,
                 None if self.holes.is_empty() => false,
-                None => self.change_queue(engine, &queue, &[])?,
+                None => self.change_queue(&queue, &[])?,
             };
         }
         if starts_earlier {
@@ -283,12 +283,7 @@ impl<'a> Entries<'a> {
     }
 
     /// Returns true if the queue starts earlier now.
-    fn change_queue(
-        &self,
-        engine: &Engine,
-        queue: &ConsumeQueue,
-        new: &[(u64, IndexEntry)],
-    ) -> Result<bool> {
+    fn change_queue(&self, queue: &ConsumeQueue, new: &[(u64, IndexEntry)]) -> Result<bool> {
         let offsets = new.first().zip(new.last()).map(|(first, last)| first.0..last.0 + 1);
         let (first, mut entries) = queue.entries_for(&self.positions, offsets)?;
         let mut is_changed = !new.is_empty();
@@ -300,7 +295,7 @@ impl<'a> Entries<'a> {
         }
         let _indexing = self.engine.indexer.lock();
         if is_changed {
-            queue.replace_entries(first, &entries, &self.positions, engine.log.appended())?;
+            queue.replace_entries(first, &entries, &self.positions, self.engine.indexed())?;
         }
         let Some(at) = entries.iter().position(Option::is_some) else { return Ok(false) };
         Ok(queue.lower_min(first + at as u64))

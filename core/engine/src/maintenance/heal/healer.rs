@@ -89,7 +89,8 @@ pub fn heal_ranges(
 ) -> Result<Restoration> {
     engine.check_writable()?;
     // A restore waits for the store's own healing, which gives way to it.
-    let _claim = if sources.is_empty() { Claim::check(engine)? } else { Claim::take(engine)? };
+    Claim::check(engine)?;
+    let _claim = if sources.is_empty() { None } else { Some(Claim::take(engine)?) };
     let _restoring = engine.losses.restoring.lock();
     engine.check_writable()?;
     if let Some(why) = engine.log.status.missing_end() {
@@ -121,19 +122,19 @@ pub fn heal_ranges(
 struct Claim<'a>(&'a Engine);
 
 impl<'a> Claim<'a> {
-    fn take(engine: &'a Engine) -> Result<Option<Self>> {
+    fn take(engine: &'a Engine) -> Result<Self> {
         if engine.losses.has_restore.swap(true, Ordering::AcqRel) {
             return Err(Self::refusal(engine));
         }
-        Ok(Some(Self(engine)))
+        Ok(Self(engine))
     }
 
     /// Fails like [`Claim::take`], but claims nothing.
-    fn check(engine: &Engine) -> Result<Option<Self>> {
+    fn check(engine: &Engine) -> Result<()> {
         if engine.losses.has_restore.load(Ordering::Acquire) {
             return Err(Self::refusal(engine));
         }
-        Ok(None)
+        Ok(())
     }
 
     fn refusal(engine: &Engine) -> Error {

@@ -31,14 +31,14 @@ impl ConsumeQueue {
     }
 
     /// Replaces the entries from offset `first` on, durably, with fillers where they are `None`.
-    /// They point into the lost `segment`, of a log that ends at `log_end`. Requires: the index
-    /// lock is held.
+    /// They point into the lost `segment`, of a log that is `indexed` up to a position.
+    /// Requires: the index lock is held.
     pub(crate) fn replace_entries(
         &self,
         first: u64,
         entries: &[Option<IndexEntry>],
         segment: &Range<Position>,
-        log_end: Position,
+        indexed: Position,
     ) -> Result<()> {
         self.open()?;
         self.min_until.store(0, Ordering::Release);
@@ -56,9 +56,9 @@ impl ConsumeQueue {
             && let Some((_, entry)) = self.bracket(segment.end, end)?.1
         {
             next = entry;
-        } else if (segment.end..position).contains(&log_end) {
-            // It has yet to be appended. With this tag, no filler repeats it.
-            next = IndexEntry { position: log_end, tag_code: i64::MAX, ..next };
+        } else if (segment.end..position).contains(&indexed) {
+            // It has yet to be indexed. With this tag, no filler repeats it.
+            next = IndexEntry { position: indexed, tag_code: i64::MAX, ..next };
         }
         let mut new = Vec::with_capacity(entries.len());
         for entry in entries.iter().rev() {

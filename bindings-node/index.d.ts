@@ -985,10 +985,10 @@ export class Store {
   /**
    * Removes an empty directory or an offline one from the store.
    *
-   * Removing an offline directory abandons all missing segments: their messages are lost, unless
-   * they are restored. The report of losses shows them first. Segments that can still be read are
-   * saved first. The store keeps running: reads report and skip the lost messages, appends are
-   * accepted, and no position or queue offset is reused.
+   * Removing an offline directory abandons the missing segments that have no mirror or parity:
+   * their messages are lost, unless they are restored. The report of losses shows them first.
+   * Segments that can still be read are saved first. The store keeps running: reads report and skip
+   * the lost messages, appends are accepted, and no position or queue offset is reused.
    *
    * @param path Path of one of the store's directories.
    * @throws `SPANLOG_INVALID` if the store was opened read-only, has no such directory or no other
@@ -1873,11 +1873,12 @@ export interface Options {
    */
   placement?: 'rocketmq' | 'free-space' | 'hash';
   /**
-   * How messages are protected against the loss of a disk: `none`, or `mirror` (each durable
-   * message is on two file systems, which takes twice the space). Existing segments follow a change
-   * in the background. Default: as saved, or `none`.
+   * How messages are protected against the loss of a disk: `none`, `mirror` (each durable message
+   * is on two disks, which takes twice the space) or `parity` (which also survives any one disk,
+   * for a tenth more space on twelve). Existing segments follow in the background. Default: as
+   * saved, or `none`.
    */
-  redundancy?: 'none' | 'mirror';
+  redundancy?: 'none' | 'mirror' | 'parity';
   /**
    * Length of the segment files of a new store; an existing store keeps its length. 0 selects it by
    * the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB, which disks of 32 GiB and more
@@ -2532,7 +2533,7 @@ export interface DirectoryReport {
   segments: number;
   /** The space that the segments take, in bytes. */
   segmentBytes: number;
-  /** Number of mirrors that it has of the segments of other directories. */
+  /** Number of mirrors and parities that it has for the segments of other directories. */
   mirrors: number;
   /** Why the directory cannot be removed even without segments, if that is so. */
   stillNeeded?: string;
@@ -3039,11 +3040,11 @@ export type Promotion =
 export type Protection =
   /** It would not: the option `redundancy` is `none`. */
   | 'unprotected'
-  /** Every durable message is on two disks. */
+  /** It would: every durable message has a mirror or a parity on another disk. */
   | 'protected'
-  /** Some messages are not, and nothing is being done about that. */
+  /** Some messages have neither, and nothing is being done about that. */
   | 'degraded'
-  /** Some messages are not, and they are being copied. */
+  /** Some messages have neither, and are being rebuilt. */
   | 'rebuilding';
 
 /** The result of recovery when a queue was opened. */
@@ -3430,6 +3431,8 @@ export interface SegmentDecision {
   reason: Reason;
   /** The reason, for people. */
   text: string;
+  /** The end of the segments that are deleted together with it, or 0. */
+  groupEnd: bigint;
 }
 
 /** State of a segment. */

@@ -70,7 +70,7 @@
  * in docs/reference/options.md. These are their names, defaults and values for a store:
  *
  *   placement=rocketmq (rocketmq, free-space, hash)
- *   redundancy=none (none, mirror)
+ *   redundancy=none (none, mirror, parity)
  *   segment_size=0B (4KiB to 2147483647)
  *   key_index=true
  *   durability=async (group, async, async=DURATION,SIZE)
@@ -2259,10 +2259,10 @@ SPANLOG_API spanlog_status spanlog_store_set_role(
 /**
  * Removes an empty directory or an offline one from the store.
  *
- * Removing an offline directory abandons all missing segments: their messages are lost, unless
- * they are restored. The report of losses shows them first. Segments that can still be read are
- * saved first. The store keeps running: reads report and skip the lost messages, appends are
- * accepted, and no position or queue offset is reused.
+ * Removing an offline directory abandons the missing segments that have no mirror or parity: their
+ * messages are lost, unless they are restored. The report of losses shows them first. Segments
+ * that can still be read are saved first. The store keeps running: reads report and skip the lost
+ * messages, appends are accepted, and no position or queue offset is reused.
  *
  * Arguments:
  * - `path`: path of one of the store's directories.

@@ -495,10 +495,10 @@ impl Store {
 
     /// Removes an empty directory or an offline one from the store.
     ///
-    /// Removing an offline directory abandons all missing segments: their messages are lost, unless
-    /// they are restored. The report of losses shows them first. Segments that can still be read
-    /// are saved first. The store keeps running: reads report and skip the lost messages, appends
-    /// are accepted, and no position or queue offset is reused.
+    /// Removing an offline directory abandons the missing segments that have no mirror or parity:
+    /// their messages are lost, unless they are restored. The report of losses shows them first.
+    /// Segments that can still be read are saved first. The store keeps running: reads report and
+    /// skip the lost messages, appends are accepted, and no position or queue offset is reused.
     ///
     /// Args:
     ///     path: Path of one of the store's directories.

@@ -28,12 +28,12 @@ pub fn text(report: &RedundancyReport, directories: &[DirectoryReport]) -> Optio
 
 /// What the operator of a store on several disks has to know.
 pub const UNPROTECTED: &str =
-    "unprotected: a dead disk loses its messages (spanlog config --redundancy mirror)";
+    "unprotected: a dead disk loses its messages (spanlog config --redundancy parity)";
 
 /// Describes what is left to copy.
 pub fn progress(report: &RedundancyReport) -> String {
     let segments = counted(report.remaining_segments as u64, "segment");
-    let mut text = format!("{segments} ({}) on one disk", HumanBytes(report.remaining_bytes));
+    let mut text = format!("{segments} ({}) at risk", HumanBytes(report.remaining_bytes));
     if report.rebuilt_bytes > 0 {
         text += &format!(", {} copied", HumanBytes(report.rebuilt_bytes));
     }

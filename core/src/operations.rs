@@ -542,10 +542,11 @@ table::operations! {
 
     /// Removes an empty directory or an offline one from the store.
     ///
-    /// Removing an offline directory abandons all missing segments: their messages are lost, unless
-    /// they are [restored](Store::restore). The report of losses shows them first. Segments that
-    /// can still be read are saved first. The store keeps running: reads report and skip the lost
-    /// messages, appends are accepted, and no position or queue offset is reused.
+    /// Removing an offline directory abandons the missing segments that have no mirror or parity:
+    /// their messages are lost, unless they are [restored](Store::restore). The report of losses
+    /// shows them first. Segments that can still be read are saved first. The store keeps running:
+    /// reads report and skip the lost messages, appends are accepted, and no position or queue
+    /// offset is reused.
     ///
     /// # Arguments
     /// - `path`: path of one of the store's directories.

@@ -210,7 +210,7 @@ class Store:
         directories: Iterable[_Path | Directory] | None = None,
         # Generated from Options::LIST (types):
         placement: Literal["rocketmq", "free-space", "hash"] | None = None,
-        redundancy: Literal["none", "mirror"] | None = None,
+        redundancy: Literal["none", "mirror", "parity"] | None = None,
         segment_size: int | str | None = None,
         key_index: bool | None = None,
         durability: str | None = None,

@@ -260,7 +260,7 @@ class DirectoryReport:
             drained.
         segments: Number of segments.
         segment_bytes: The space that the segments take, in bytes.
-        mirrors: Number of mirrors that it has of the segments of other directories.
+        mirrors: Number of mirrors and parities that it has for the segments of other directories.
         still_needed: Why the directory cannot be removed even without segments, if that is so.
         slow: Why its disk counts as much slower than the others, if it does. Until it recovers, it
             only takes segments for which they have no room.
@@ -1137,6 +1137,7 @@ class SegmentDecision:
         deletes: True if the segment is deleted.
         reason: The reason why it is deleted or kept.
         text: The reason, for people.
+        group_end: The end of the segments that are deleted together with it, or 0.
     """
 
     base: int
@@ -1147,6 +1148,7 @@ class SegmentDecision:
     deletes: bool
     reason: Reason
     text: str
+    group_end: int
 
 
 @dataclass(frozen=True, slots=True)

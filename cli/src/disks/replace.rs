@@ -6,7 +6,7 @@ use std::slice;
 
 use clap::Args;
 use serde_json::json;
-use spanlog::config::{DirectoryOptions, Role};
+use spanlog::config::{DirectoryOptions, Redundancy, Role};
 use spanlog::report::{DirectoryReport, Restoration};
 use spanlog::{Error, ErrorKind, Store};
 use spanlog_args::directory;
@@ -26,13 +26,14 @@ Examples:
 Mount the new disk first. The command adds NEW, restores what is damaged or offline from the backup,
 moves the segments that can still be read, and only then removes OLD. Consumers miss nothing, and
 keep their order. Segments go to all disks that have room; see `spanlog disks rebalance`.
+A store with `redundancy` needs no backup, and the command waits until it is rebuilt and balanced.
 
 If messages would be lost, the command stops before the removal and exits with 7. Repeat it with
 another backup, or with --accept-loss. That is also needed if the store cannot tell where its log
 ends, as after a crash. The other exit codes are those of `spanlog disks restore`.
 
 A program that has opened the store with `shared` continues to append and read. The command can be
-stopped and repeated. Once OLD is removed, `disks add` and `disks restore` do what is left.
+stopped and repeated. Once OLD is removed, `disks add`, `restore` and `rebalance` do what is left.
 
 In JSON the output is one object: removed, added, restored (messages, segments, bytes, missing,
 damaged).";
@@ -95,6 +96,11 @@ pub fn run(args: &ReplaceArgs, target: Target, output: &mut Output) -> Outcome<(
     }
     // The drain may have met damage.
     restore_more(args, &store, &mut restored, output)?;
+    // A store that no program has open would otherwise stay degraded.
+    let mut rebuilt = Ok(());
+    if store.options().redundancy != Redundancy::None {
+        rebuilt = moves::run_moves(&store, "rebuilding", output, Store::rebalance).map(drop);
+    }
     store.close()?;
     let removed = old.path.to_string_lossy();
     let added = new.to_string_lossy();
@@ -105,7 +111,12 @@ pub fn run(args: &ReplaceArgs, target: Target, output: &mut Output) -> Outcome<(
         restore::print(&restored, output)?;
     }
     output.flush()?;
-    restore::check_complete(&restored)
+    restore::check_complete(&restored)?;
+    rebuilt.inspect_err(|_| {
+        log::warn!(
+            "the rebuild is not complete: continue it with `spanlog disks rebalance --apply`"
+        );
+    })
 }
 
 fn add(store: &Store, path: &Path, old: &DirectoryReport) -> spanlog::Result<()> {

@@ -30,12 +30,22 @@ struct Drawing<'a> {
     expiring: HashSet<Position>,
 }
 
+/// Returns the directory that has a segment, or the mirror or parity that stands in for it.
+fn directory_of<'a>(segment: &SegmentReport, rows: &'a [DirectoryReport]) -> Option<&'a Path> {
+    let has_it = |dir: &&Path| {
+        let mut beside = dir.as_os_str().to_owned();
+        beside.push(".mirror");
+        segment.path.starts_with(dir) || segment.path.starts_with(beside)
+    };
+    rows.iter().map(|row| row.path.as_path()).filter(has_it).max()
+}
+
 /// Returns the drawings of all directories, and their legend.
 pub fn draw(reports: &Reports) -> String {
     let inspection = &reports.inspection;
     let mut segments: HashMap<Option<&Path>, Vec<&SegmentReport>> = HashMap::new();
     for segment in &inspection.segments {
-        segments.entry(segment.path.parent()).or_default().push(segment);
+        segments.entry(directory_of(segment, &inspection.directories)).or_default().push(segment);
     }
     let most = segments.values().map(Vec::len).max().unwrap_or(1);
     let expiring = reports.plan.iter().flat_map(|plan| plan.deleted());

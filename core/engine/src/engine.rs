@@ -77,8 +77,8 @@ use crate::record::{Encoding, UniqueIds};
 /// 10. Segments: `Budget::mapped`, `Segment::map`, `Segment::file`, `Segment::has_sync_failed`.
 /// 11. Leaves, under which none of the above is taken: `Log::segments`, `Status::leader`,
 ///     `Peers::failed`, `SavedOptions::in_force`, `Indexer::last`, `Pending::list`,
-///     `Queues::times`, `QueueTable::lists`, `LeftBehind`, `DamageList::state`, and the other locks
-///     in `base` and `disk`.
+///     `Queues::times`, `QueueTable::lists`, `LeftBehind`, `DamageList::state`,
+///     `ComputedFile::cache`, and the other locks in `base` and `disk`.
 #[derive(Debug)]
 pub struct Engine {
     /// The root directory of the store.

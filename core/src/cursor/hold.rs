@@ -12,7 +12,6 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
-use spanlog_engine::maintenance::heal::needs;
 use spanlog_engine::options::millis;
 
 use crate::cursor::awaited::first_awaited;
@@ -158,7 +157,6 @@ impl Needs {
         let has_skipped =
             self.skipped.values().chain([&self.skipped_copies]).any(|all| !all.is_empty());
         let had_to_wait = has_skipped && awaits_restore();
-        let first_missing = if had_to_wait { needs(engine).into_iter().next() } else { None };
         let settings = &self.settings;
         let position = |queue: Option<&Arc<ConsumeQueue>>, offset: Option<u64>| {
             let queue = queue?;
@@ -188,8 +186,7 @@ impl Needs {
                 first_awaited(engine, &copies, &self.skipped_copies),
             ));
         }
-        jobs.extend(first_missing.map(|range| range.start));
-        if has_skipped && !had_to_wait && awaits_restore() {
+        if had_to_wait || has_skipped && awaits_restore() {
             jobs.push(engine.log().start());
         }
         let queue = engine.queues().find(&dead_letter_topic(&entry.name), 0);

@@ -264,6 +264,9 @@ fn last_backup(mut element: Element, bytes: &[u8]) -> Option<Element> {
 fn mirror_validity(mut element: Element, bytes: &[u8]) -> Option<Element> {
     let validity = MirrorValidity::decode(bytes).ok()?;
     element.add("number", validity.number);
+    if let Some(limit) = validity.durable_limit {
+        element.add("durable_limit", limit.get());
+    }
     for (id, end) in validity.ends {
         element.add("valid", format!("directory {id} up to {end}"));
     }

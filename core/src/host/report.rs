@@ -66,7 +66,7 @@ pub struct DirectoryReport {
     pub segments: usize,
     /// The space that the segments take, in bytes.
     pub segment_bytes: u64,
-    /// Number of mirrors that it has of the segments of other directories.
+    /// Number of mirrors and parities that it has for the segments of other directories.
     pub mirrors: usize,
     /// Why the directory cannot be removed even without segments, if that is so.
     pub still_needed: Option<String>,

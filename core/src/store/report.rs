@@ -275,7 +275,8 @@ impl LocalStore {
     fn directory_report(&self, directory: Directory) -> DirectoryReport {
         let snapshot = self.engine.log().snapshot();
         let held = snapshot.segments().iter().filter(|segment| segment.directory() == directory.id);
-        let mirrors = snapshot.mirrors().iter().filter(|one| !snapshot.is_standing_in(one));
+        let mirrors =
+            snapshot.mirrors().iter().filter(|one| one.is_first() && snapshot.is_extra(one));
         let activity = self.engine.directories().drives().activity(&directory);
         DirectoryReport {
             still_needed: why_still_needed(&self.engine, &directory).map(str::to_owned),

@@ -17,6 +17,7 @@ use spanlog_engine::directory::{
 use spanlog_engine::disk::{Clock, EntryKind, Lock};
 use spanlog_engine::engine::losses::announce_fillers;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::files::segment::is_mirror;
 use spanlog_engine::files::{JOURNAL, LAST_BACKUP, LOCK, REPLICATION, discard, private_dir};
 use spanlog_engine::log::{Remembered, can_fill, fill, resize, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
@@ -408,7 +409,8 @@ impl RepairPlan {
     fn lock(&self) -> Result<Vec<Lock>> {
         let Survey { disk, root, options, snapshot, .. } = &*self.survey;
         claim_links(disk.as_ref(), root, options.adopt)?;
-        let dirs = snapshot.segments().iter().filter_map(|segment| segment.path().parent());
+        let segments = snapshot.segments().iter().filter(|segment| !is_mirror(segment));
+        let dirs = segments.filter_map(|segment| segment.path().parent());
         let mut dirs: Vec<_> = dirs.map(Path::to_owned).collect();
         if self.actions.iter().any(|action| matches!(action, RepairAction::FinishMove { .. })) {
             let directories = self.survey.directories.registry().directories;

@@ -254,15 +254,14 @@ fn retention_keeps_the_place_of_jobs_that_a_running_restore_brings_back() {
 #[test]
 fn a_cursor_that_has_skipped_nothing_keeps_no_segment_during_a_restore() {
     let subject = Subject::with(&small_store::cleaning_all_day(options()));
-    let cursor = subject.store.cursor(TOPIC, "billing", CursorOptions::new()).unwrap();
-    assert_eq!(u64::from(finish_jobs(&cursor).0), COUNT);
+    let _cursor = subject.store.cursor("other", "billing", CursorOptions::new()).unwrap();
     subject.machine.mem.lose(Path::new("/d1"));
-    subject.store.restore("/old").unwrap();
-    subject.machine.clock.advance(100 * 3_600_000);
+    subject.store.run(Task::Probe).unwrap();
     let barrier = subject.machine.disk.pause(Operation::Link);
     let plan = std::thread::scope(|scope| {
         scope.spawn(|| subject.store.remove_and_restore("/d1", "/old").unwrap());
         barrier.wait();
+        subject.machine.clock.advance(100 * 3_600_000);
         let plan = subject.store.plan_clean(false);
         barrier.wait();
         plan.unwrap()

@@ -57,7 +57,7 @@ pub fn back_up(disk: &MemDisk, store: &Store, root: &str) {
     }
 }
 
-fn update_backup(disk: &Arc<MemDisk>, store: &Store, root: &str) {
+pub fn update_backup(disk: &Arc<MemDisk>, store: &Store, root: &str) {
     let backup = open_other(disk, root, bare_options().deliver(false));
     copy(store, &backup).and_then(|()| backup.close()).unwrap();
 }

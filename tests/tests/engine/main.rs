@@ -51,6 +51,7 @@ mod new_queues;
 mod new_root;
 mod offline_ranges;
 mod offsets;
+mod parity;
 mod parked;
 mod policy;
 mod queue_corruption;

@@ -2,17 +2,19 @@
 //!
 //! A seed decides the disks, the options and the operations. Whenever the store says that it is
 //! protected, one disk may fail in any way, and the program may crash at any call before or after.
+//! Meanwhile disks are added, drained and rebalanced, and the option changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use spanlog::config::{DirectoryOptions, Redundancy};
+use spanlog::config::{DirectoryOptions, Redundancy, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Clock, MemDisk};
+use spanlog::read::KeyQuery;
 use spanlog::report::Protection;
 use spanlog::{
     CursorOptions, Durability, Message, Options, Position, QueueOffset, ReadLimits, Store,
@@ -25,6 +27,7 @@ use spanlog_tests::small_store::{ROOT, TOPIC, bare_options, body, files, fixed_c
 use crate::active_disk::check_sound;
 
 const ROUNDS: usize = 4;
+const DELAYED_TOPIC: &str = "later";
 
 /// How a disk fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +36,9 @@ enum Failure {
     Unmounted,
     Frozen,
     FlippedBit,
+    BadSector,
+    /// It is the disk of the root, and never returns.
+    Root,
 }
 
 /// What the program has been told.
@@ -46,6 +52,8 @@ struct Promises {
     progress: (u64, u32),
     /// Those that the next flush makes durable.
     pending_progress: (u64, u32),
+    /// The durable delayed messages that have not been seen in their topic.
+    delayed: BTreeSet<String>,
     /// The messages before this offset may have been deleted.
     trimmed: u64,
 }
@@ -77,7 +85,7 @@ fn attach(mem: &MemDisk, number: usize) -> PathBuf {
 }
 
 impl World {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, redundancy: Redundancy) -> Self {
         let mut rng = Rng::with_seed(seed);
         let mut limits = Limits { step_bytes: [1024, 1 << 20][rng.usize(..2)], ..Limits::DEFAULT };
         if rng.bool() {
@@ -85,10 +93,12 @@ impl World {
         }
         let mem = Arc::new(MemDisk::with_limits(limits));
         mem.set_capacity(Path::new(ROOT), 1 << 30);
-        let disks = rng.usize(2..6);
+        let disks =
+            if redundancy == Redundancy::Parity { rng.usize(3..8) } else { rng.usize(2..6) };
         let directories: Vec<_> = (0..disks).map(|number| attach(&mem, number)).collect();
         let is_group = rng.bool();
-        let mut options = bare_options().redundancy(Redundancy::Mirror).move_rate(0);
+        let mut options = bare_options().redundancy(redundancy).move_rate(0);
+        options = options.cold_after(Duration::from_secs(30));
         options = options.segment_size([4096, 16_384][rng.usize(..2)]);
         if is_group {
             options = options.durability(Durability::Group);
@@ -120,13 +130,39 @@ impl World {
 
     fn append(&mut self) -> spanlog::Result<()> {
         self.next += 1;
-        let receipt = self.store.append(&Message::new(TOPIC, 0, body(self.next).as_bytes()))?;
+        let text = body(self.next);
+        let key = self.next.to_string();
+        let receipt = self.store.append(&Message::new(TOPIC, 0, text.as_bytes()).keys(&[&key]))?;
         let offset = receipt.queue_offset.get();
         let Promises { durable, pending, .. } = &mut self.promises;
         assert!(durable.range(offset..).next().is_none(), "offset {offset} is used again");
         pending.push((offset, self.next));
         if self.is_group {
             durable.extend(pending.drain(..));
+        }
+        Ok(())
+    }
+
+    fn append_delayed(&mut self) -> spanlog::Result<()> {
+        self.next += 1;
+        let text = body(self.next);
+        let delay = Duration::from_millis(self.rng.u64(1..100_000));
+        self.store.append_durable(&Message::new(DELAYED_TOPIC, 0, text.as_bytes()).delay(delay))?;
+        self.promises.delayed.insert(text);
+        Ok(())
+    }
+
+    /// Crosses off the delayed messages that were delivered.
+    fn read_delayed(&mut self) -> spanlog::Result<()> {
+        let bounds = self.store.bounds(DELAYED_TOPIC, 0)?.unwrap_or_default();
+        let mut from = bounds.min;
+        while from < bounds.max {
+            let batch = self.store.read(DELAYED_TOPIC, 0, from, ReadLimits::new())?;
+            for stored in &batch {
+                let bytes = stored.decode_verified()?.stored_body().to_vec();
+                self.promises.delayed.remove(&String::from_utf8(bytes).unwrap());
+            }
+            from = batch.next().max(QueueOffset::new(from.get() + 1));
         }
         Ok(())
     }
@@ -161,7 +197,7 @@ impl World {
     fn operate(&mut self) -> spanlog::Result<()> {
         self.scheduler.begin_step();
         self.clock.advance(self.rng.i64(..300).max(0));
-        let choice = self.rng.usize(..14);
+        let choice = self.rng.usize(..17);
         println!("  operation {choice}");
         match choice {
             0..4 => (0..self.rng.usize(1..20)).try_for_each(|_| self.append()),
@@ -173,6 +209,7 @@ impl World {
                 Ok(())
             }
             8 if self.rng.usize(..4) == 0 => {
+                self.read_delayed()?;
                 let flushed = self.store.watermarks()?.flushed.get();
                 let end = self.store.bounds(TOPIC, 0)?.unwrap_or_default().max.get();
                 let trimmed = std::mem::replace(&mut self.promises.trimmed, end);
@@ -181,9 +218,11 @@ impl World {
                 self.promises.trimmed = trimmed.max(min);
                 Ok(())
             }
+            9 => self.append_delayed(),
+            10 => self.store.run(Task::Move).map(drop),
             _ => {
-                let task = [Task::Flush, Task::Index, Task::Checkpoint, Task::Probe, Task::Move];
-                self.store.run(task[self.rng.usize(..task.len())]).map(drop)
+                let task = self.rng.choice(Task::ALL).unwrap();
+                self.store.run(task).map(drop)
             }
         }
     }
@@ -209,16 +248,31 @@ impl World {
         self.scheduler = self.scheduler.stop();
         self.promises.pending.clear();
         self.promises.pending_progress = self.promises.progress;
-        self.start(mem);
+        self.start(mem, Options::new());
     }
 
-    fn start(&mut self, mem: MemDisk) {
+    /// Destroys the root together with the program, and makes a new one.
+    fn lose_root(&mut self) {
+        let rng = &mut self.rng;
+        let mem = self.mem.crash(&mut || rng.bool());
+        mem.lose(Path::new(ROOT));
+        self.scheduler = self.scheduler.stop();
+        self.promises.pending.clear();
+        self.promises.pending_progress = self.promises.progress;
+        self.start(
+            mem,
+            self.directories.iter().fold(Options::new(), Options::directory).adopt(true),
+        );
+        self.store.wait_indexed().unwrap();
+    }
+
+    fn start(&mut self, mem: MemDisk, options: Options) {
         self.scheduler.set_delay(None);
         self.mem = Arc::new(mem);
         self.disk = Arc::new(FaultDisk::new(self.mem.clone()));
         self.disk.set_scheduler(&self.scheduler);
         self.disk.set_conditions(self.conditions.clone());
-        let options = Options::new().checkpoint_bytes(0).background(false);
+        let options = options.checkpoint_bytes(0).background(false);
         self.store = Store::open_on(self.disk.clone(), self.clock.clone(), ROOT, options).unwrap();
     }
 
@@ -251,6 +305,17 @@ impl World {
         let value = self.store.state("key").unwrap();
         let value = value.map_or(0, |bytes| u32::from_be_bytes(bytes[..].try_into().unwrap()));
         assert!(value >= self.promises.progress.1, "the key has the older value {value}");
+        // A lookup reads the records that are not indexed, so they have to leave a dead disk first.
+        if is_failing && self.rng.bool() {
+            drop(self.flush());
+        } else if is_failing {
+            return;
+        }
+        let kept = self.promises.durable.range(self.promises.trimmed..);
+        for (offset, number) in kept.step_by(20) {
+            let batch = self.store.query(TOPIC, &number.to_string(), &KeyQuery::new()).unwrap();
+            assert!(batch.iter().any(|one| one.queue_offset().get() == *offset), "key {number}");
+        }
     }
 
     /// Runs the background steps until the store is protected.
@@ -269,28 +334,47 @@ impl World {
         panic!("the store stays unprotected: {:#?}", self.store.inspect().unwrap());
     }
 
-    fn flip_bit(&mut self, mount: &Path) {
+    fn damage_file(&mut self, mount: &Path, failure: Failure) {
         self.flush().unwrap();
         let mut all = files(self.mem.as_ref(), mount);
-        all.retain(|(path, _)| path.file_stem().is_some_and(|name| name.len() == 20));
+        all.retain(|(path, _)| path.file_stem().is_some_and(|name| name.len() >= 20));
         let flushed = self.store.watermarks().unwrap().flushed.get();
         if let Some((path, len)) = self.rng.choice(all) {
-            let base: u64 = path.file_stem().unwrap().to_str().unwrap().parse().unwrap();
+            let base: u64 = path.file_stem().unwrap().to_str().unwrap()[..20].parse().unwrap();
             let at = self.rng.u64(..len);
-            if base + at < flushed {
-                println!("flipping byte {at} of {path:?}");
+            println!("byte {at} of {path:?}");
+            if failure == Failure::BadSector {
+                let bad_sector = Some((path, at / 4096 * 4096));
+                let healthy = Conditions::default();
+                self.disk.set_conditions(Conditions {
+                    bad_sector,
+                    bad_sector_moves: true,
+                    ..healthy
+                });
+            } else if base + at < flushed {
                 self.mem.flip(&path, at, 1).unwrap();
             }
         }
         self.store.scrub().unwrap();
+        self.work(true);
+        self.protect();
+        // A sector that no record has reached would cause a second failure later.
+        self.disk.set_conditions(Conditions::default());
     }
 
     /// Lets one disk fail, and then return or be replaced.
     fn lose_disk(&mut self) {
         let dir = self.rng.choice(self.directories.clone()).unwrap();
         let mount = mount_of(&dir);
-        let failures =
-            [Failure::ShutDown, Failure::Unmounted, Failure::Frozen, Failure::FlippedBit];
+        let failures = [
+            Failure::ShutDown,
+            Failure::ShutDown,
+            Failure::Unmounted,
+            Failure::Frozen,
+            Failure::FlippedBit,
+            Failure::BadSector,
+            Failure::Root,
+        ];
         let failure = self.rng.choice(failures).unwrap();
         println!("{mount:?}: {failure:?}");
         match failure {
@@ -301,7 +385,8 @@ impl World {
             }
             Failure::Unmounted => self.conditions.unmounted = Some(mount.clone()),
             Failure::Frozen => self.scheduler.set_delay(Some(Delay::Frozen(mount.clone()))),
-            Failure::FlippedBit => return self.flip_bit(&mount),
+            Failure::FlippedBit | Failure::BadSector => return self.damage_file(&mount, failure),
+            Failure::Root => return self.lose_root(),
         }
         self.disk.set_conditions(self.conditions.clone());
         for _ in 0..self.rng.usize(1..4) {
@@ -325,14 +410,49 @@ impl World {
         }
     }
 
-    fn replace(&mut self, old: &Path) {
+    fn add_disk(&mut self, role: Role) {
         let new = attach(&self.mem, self.disks);
-        println!("{new:?} replaces {old:?}");
+        println!("adding {new:?}: {role:?}");
         self.disks += 1;
         self.scheduler.begin_step();
-        self.store.add_directory(&DirectoryOptions::new(&new)).unwrap();
-        // The known fault `unflushed-segment-awaits-its-disk` keeps the store degraded.
-        if self.rng.bool() && self.store.inspect().unwrap().offline.is_empty() {
+        self.store.add_directory(&DirectoryOptions::new(&new).role(role)).unwrap();
+        self.directories.push(new);
+    }
+
+    /// Begins some work of an operator, which the background steps continue.
+    fn administer(&mut self) {
+        self.scheduler.begin_step();
+        for row in self.store.disks().unwrap().iter().filter(|row| row.role == Role::Draining) {
+            println!("removing {:?}", row.path);
+            self.store.drain(&row.path).unwrap();
+            self.store.remove_directory(&row.path).unwrap();
+            self.directories.retain(|dir| *dir != row.path);
+        }
+        match self.rng.usize(..8) {
+            0 => {
+                let old = self.rng.choice(self.directories.clone()).unwrap();
+                self.add_disk(Role::ReadWrite);
+                println!("draining {old:?}");
+                self.store.set_role(&old, Role::Draining).unwrap();
+            }
+            1 => {
+                self.add_disk(Role::ReadWrite);
+                self.store.rebalance().unwrap();
+            }
+            2 => self.add_disk(Role::Cold),
+            3 => {
+                let redundancy = self.rng.choice([Redundancy::Mirror, Redundancy::Parity]).unwrap();
+                println!("{redundancy:?}");
+                self.store.configure(&Options::new().redundancy(redundancy)).unwrap();
+            }
+            _ => {}
+        }
+    }
+
+    fn replace(&mut self, old: &Path) {
+        println!("replacing {old:?}");
+        self.add_disk(Role::ReadWrite);
+        if self.rng.bool() {
             drop(self.flush());
             self.protect();
         }
@@ -341,13 +461,14 @@ impl World {
         self.conditions = Conditions::default();
         self.disk.set_conditions(Conditions::default());
         self.directories.retain(|dir| dir != old);
-        self.directories.push(new);
     }
 
-    fn run(mut self) {
-        self.append().unwrap();
+    /// Begins with a log of so many messages.
+    fn run(mut self, messages: usize) {
+        (0..messages).try_for_each(|_| self.append()).unwrap();
         self.flush().unwrap();
         for _ in 0..ROUNDS {
+            self.administer();
             self.work(false);
             if self.rng.usize(..4) == 0 {
                 self.crash();
@@ -360,6 +481,12 @@ impl World {
             self.protect();
             self.check(false);
         }
+        self.clock.advance(100_000);
+        for _ in 0..10 {
+            self.store.run(Task::Deliver).unwrap();
+        }
+        self.read_delayed().unwrap();
+        assert_eq!(self.promises.delayed, BTreeSet::new());
         self.store.close().unwrap();
         check_sound(&self.mem);
     }
@@ -368,6 +495,14 @@ impl World {
 #[test]
 fn no_single_disk_costs_a_durable_message() {
     for seed in seeds(300) {
-        World::new(seed).run();
+        World::new(seed, Redundancy::Mirror).run(1);
+    }
+}
+
+#[test]
+fn no_single_disk_costs_a_durable_message_of_a_group() {
+    for seed in seeds(150) {
+        // A short log has only mirrors.
+        World::new(seed, Redundancy::Parity).run(700);
     }
 }

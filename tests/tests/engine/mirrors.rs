@@ -7,9 +7,10 @@ use std::time::Duration;
 use spanlog::config::{DirectoryOptions, Redundancy, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::read::KeyQuery;
 use spanlog::repair::{RepairPlan, Verification};
 use spanlog::report::Protection;
-use spanlog::{Durability, ErrorKind, Options, Position, Store};
+use spanlog::{Durability, ErrorKind, Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
@@ -21,7 +22,7 @@ use crate::losses::back_up;
 
 /// They fill about six segments.
 const COUNT: u32 = 80;
-const GRACE_MS: i64 = 60_000;
+pub const GRACE_MS: i64 = 60_000;
 
 fn mirrored() -> Options {
     options().redundancy(Redundancy::Mirror)
@@ -35,19 +36,19 @@ fn filled(options: Options) -> (Machine, Store) {
     (machine, store)
 }
 
-fn protection(store: &Store) -> Protection {
+pub fn protection(store: &Store) -> Protection {
     store.inspect().unwrap().redundancy.protection
 }
 
 /// Runs the background steps for some seconds.
-fn settle(machine: &Machine, store: &Store) {
+pub fn settle(machine: &Machine, store: &Store) {
     for _ in 0..100 {
         machine.probe_after(store, 200);
         store.run(Task::Move).unwrap();
     }
 }
 
-fn mirror_files(disk: &dyn Disk) -> Vec<PathBuf> {
+pub fn mirror_files(disk: &dyn Disk) -> Vec<PathBuf> {
     let all = files(disk, Path::new("/")).into_iter().map(|(path, _)| path);
     all.filter(|path| path.extension().is_some_and(|one| one == "mirror" || one == "part"))
         .collect()
@@ -60,7 +61,7 @@ fn mirror_of(disk: &dyn Disk, segment: &Path) -> PathBuf {
     mirrors.remove(0)
 }
 
-fn mount_of(path: &Path) -> PathBuf {
+pub fn mount_of(path: &Path) -> PathBuf {
     path.components().take(2).collect()
 }
 
@@ -83,7 +84,7 @@ fn assert_protected(disk: &MemDisk, store: &Store) {
 }
 
 /// Returns the machine after the end of its processes, with `mem` as its disks.
-fn restarted(machine: &Machine, mem: MemDisk) -> Machine {
+pub fn restarted(machine: &Machine, mem: MemDisk) -> Machine {
     let mem = Arc::new(mem);
     let disk = Arc::new(FaultDisk::new(mem.clone()));
     Machine { mem, disk, clock: Arc::clone(&machine.clock) }
@@ -156,6 +157,89 @@ fn a_dead_disk_and_a_power_failure_together_cost_no_durable_message() {
             store.close().unwrap();
             check_sound(&machine.mem);
         }
+    }
+}
+
+/// On two disks, the one with a new segment also has the mirror of the previous one.
+#[test]
+fn a_segment_without_a_durable_record_is_not_awaited() {
+    for (count, is_killed) in [(20, true), (50, true), (20, false)] {
+        println!("{count} messages, killed: {is_killed}");
+        let mut machine = Machine::default();
+        let options = bare_options().directory(DIRS[0]).directory(DIRS[1]);
+        let mut store = machine.open(options.redundancy(Redundancy::Mirror));
+        append(&store, 0..5);
+        store.flush().unwrap();
+        append(&store, 5..count);
+        let dead = mount_of(&store.segments().unwrap()[1].path);
+        if is_killed {
+            machine = restarted(&machine, machine.mem.kill());
+            machine.set_unmounted(Some(&dead));
+            store = machine.open(bare_options());
+        } else {
+            machine.mem.lose(&dead);
+            machine.shut_down(&dead);
+            machine.probe_after(&store, 1000);
+        }
+        assert_eq!(store.inspect().unwrap().offline, []);
+        assert!(survivors(&store).numbers.len() >= 5);
+    }
+}
+
+/// Those flushes had no second disk, so only the root knows of them.
+#[test]
+fn a_segment_whose_durable_records_have_no_mirror_is_awaited() {
+    let machine = Machine::default();
+    let options = bare_options().directory(DIRS[0]).directory(DIRS[1]);
+    let store = machine.open(options.redundancy(Redundancy::Mirror));
+    append(&store, 0..5);
+    let first = active_directory(&store);
+    store.flush().unwrap();
+    let full = Conditions { over_quota: vec![first.clone()], ..Conditions::default() };
+    machine.disk.set_conditions(full);
+    append(&store, 5..20);
+    store.flush().unwrap();
+    assert_ne!(protection(&store), Protection::Protected);
+    let last = active_directory(&store);
+    assert_ne!(first, last);
+    let machine = restarted(&machine, machine.mem.kill());
+    machine.set_unmounted(Some(&last));
+    let store = machine.open(bare_options());
+    assert_ne!(store.losses().unwrap(), []);
+    machine.end_faults();
+    settle(&machine, &store);
+    check(&store, 0..20);
+}
+
+#[test]
+fn a_corrupt_partial_mirror_is_replaced_although_it_is_completed_first() {
+    let (machine, store) = filled(mirrored());
+    let partial = mirror_of(machine.mem.as_ref(), &store.segments().unwrap().pop().unwrap().path);
+    machine.mem.flip(&partial, 100, 1).unwrap();
+    store.scrub().unwrap();
+    append(&store, COUNT..2 * COUNT);
+    store.flush().unwrap();
+    settle(&machine, &store);
+    assert_protected(&machine.mem, &store);
+}
+
+/// The next probe completes the segment, which takes seconds if it is long.
+#[test]
+fn lookups_use_the_mirror_of_a_segment_that_has_just_left_its_disk() {
+    let machine = Machine::default();
+    let store = machine.open(mirrored().segment_size(1 << 20));
+    let append_with_key = |key| store.append(&Message::new("t", 0, &[7; 9000]).keys(&[key]));
+    append_with_key("durable").unwrap();
+    store.flush().unwrap();
+    append_with_key("unflushed").unwrap();
+    let shut_down = vec![active_directory(&store)];
+    let failing = shut_down.clone();
+    let conditions = Conditions { failing, shut_down, is_evicted: true, ..Default::default() };
+    machine.disk.set_conditions(conditions);
+    append_with_key("later").unwrap();
+    drop(store.flush());
+    for key in ["durable", "later"] {
+        assert_eq!(store.query("t", key, &KeyQuery::new()).unwrap().len(), 1, "{key}");
     }
 }
 
@@ -309,7 +393,8 @@ fn a_short_outage_copies_no_finished_segment() {
 #[test]
 fn protection_returns_without_a_person_so_that_a_second_disk_may_die() {
     for first in DIRS {
-        let (machine, store) = filled(mirrored());
+        // One step cannot copy such a segment.
+        let (machine, store) = filled(mirrored().segment_size(8192).move_rate(40_960));
         machine.shut_down(Path::new(first));
         settle(&machine, &store);
         machine.clock.advance(GRACE_MS);

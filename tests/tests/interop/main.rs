@@ -9,6 +9,7 @@ mod dead_disks;
 mod lookups;
 mod oracle;
 mod parked;
+mod redundancy;
 mod repaired;
 mod rocketmq_writes;
 mod spanlog_writes;

@@ -25,6 +25,7 @@ const LOCKS_OF_THE_ENGINE: Record = &[
     (1, "durable appends ask which records a failover has left behind"),
     (1, "callers without background threads run the step of the scrub, as does closing"),
     (1, "flushes, the mover and the healer all change the mirrors"),
+    (1, "the readers of a missing segment share the blocks that a parity has yielded"),
 ];
 const KINDS_OF_FILES: Record = &[
     (24, BASELINE),

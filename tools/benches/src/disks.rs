@@ -2,79 +2,22 @@
 //! read. Requires root, loop devices and the controller `blkio` of cgroup v1.
 
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{self, Command};
 use std::time::Instant;
 
-use rustix::fs::{Advice, fadvise, major, minor};
+use rustix::fs::{Advice, fadvise};
 use spanlog::repair::Verification;
-use spanlog::{Durability, Options, Store};
+use spanlog::{Durability, Store};
 
-use crate::harness::{publish, run, size};
-use crate::load::{message, options};
-use crate::protocol::{Outcome, random_body};
+use crate::harness::{publish, size};
+use crate::protocol::Outcome;
+use crate::slow_disks::{SlowDisks, fill, options_on, remove};
 
 const DISKS: usize = 4;
 
-/// The speed of each disk, in bytes per second.
-const DISK_RATE: u64 = 20_000_000;
-
-const CONTROLLER: &str = "/sys/fs/cgroup/blkio";
-
-/// The length of a message. A batch has 16.
-const BODY_BYTES: usize = 64 << 10;
-
-/// File systems whose speed is limited for this process. Dropping them undoes everything.
-struct SlowDisks {
-    group: PathBuf,
-    /// The group to which the process returns.
-    home: PathBuf,
-    mounts: Vec<PathBuf>,
-}
-
-impl SlowDisks {
-    fn new(dir: &Path) -> Outcome<Self> {
-        let groups = fs::read_to_string("/proc/self/cgroup")?;
-        let home = groups.lines().find_map(|line| line.split_once(":blkio:"));
-        let home = PathBuf::from(format!("{CONTROLLER}{}", home.ok_or("no cgroup v1")?.1));
-        let group = Path::new(CONTROLLER).join(format!("spanlog-{}", process::id()));
-        fs::create_dir(&group)?;
-        let mut disks = Self { group, home, mounts: Vec::new() };
-        for number in 0..DISKS {
-            disks.mount(&dir.join(format!("disk-{number}")))?;
-        }
-        fs::write(disks.group.join("cgroup.procs"), process::id().to_string())?;
-        Ok(disks)
-    }
-
-    fn mount(&mut self, dir: &Path) -> Outcome<()> {
-        let image = dir.with_extension("image");
-        File::create(&image)?.set_len(1 << 30)?;
-        fs::create_dir(dir)?;
-        run(Command::new("mkfs.ext4").arg("-q").arg(&image))?;
-        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(dir))?;
-        self.mounts.push(dir.to_owned());
-        let device = fs::metadata(dir)?.dev();
-        let limit = format!("{}:{} {DISK_RATE}", major(device), minor(device));
-        fs::write(self.group.join("blkio.throttle.read_bps_device"), &limit)?;
-        Ok(fs::write(self.group.join("blkio.throttle.write_bps_device"), limit)?)
-    }
-}
-
-impl Drop for SlowDisks {
-    fn drop(&mut self) {
-        drop(fs::write(self.home.join("cgroup.procs"), process::id().to_string()));
-        drop(fs::remove_dir(&self.group));
-        for dir in &self.mounts {
-            drop(run(Command::new("umount").arg("-l").arg(dir)));
-        }
-    }
-}
-
 /// Measures one, two and four disks.
 pub fn measure(dir: &Path) -> Outcome<()> {
-    let disks = SlowDisks::new(dir).map_err(|error| format!("cannot limit disks: {error}"))?;
+    let disks = SlowDisks::new(dir, DISKS)?;
     for count in [1, 2, DISKS] {
         let mounts = &disks.mounts[..count];
         let row = count.to_string();
@@ -110,30 +53,6 @@ fn scans(dir: &Path, mounts: &[PathBuf], row: &str) -> Outcome<()> {
     fs::remove_dir_all(root.join("consumequeue"))?;
     measure("rebuild, s per GB", &|| Ok(Store::open(&root, options.clone())?.close()?))?;
     remove(&root, mounts)
-}
-
-fn options_on(mounts: &[PathBuf]) -> Options {
-    let options = options().key_index(false).max_body(1 << 19);
-    mounts.iter().fold(options, |options, mount| options.directory(mount.join("log")))
-}
-
-/// Appends until the log has `bytes`, and flushes it. Returns the bytes of the bodies.
-fn fill(store: &Store, bytes: u64) -> Outcome<usize> {
-    let body = random_body(BODY_BYTES);
-    let batch = vec![message(0, &body, &[]); 16];
-    let mut batches = 1;
-    while store.append_many(&batch)?.end.get() < bytes {
-        batches += 1;
-    }
-    store.flush()?;
-    Ok(batches * batch.len() * BODY_BYTES)
-}
-
-fn remove(root: &Path, mounts: &[PathBuf]) -> Outcome<()> {
-    for mount in mounts {
-        fs::remove_dir_all(mount.join("log"))?;
-    }
-    Ok(fs::remove_dir_all(root)?)
 }
 
 /// Fills some segments, and measures the time until they are durable.

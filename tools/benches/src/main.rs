@@ -19,9 +19,11 @@ mod long_log;
 mod memory;
 mod operations;
 mod protocol;
+mod redundancy;
 mod reopen;
 mod replication;
 mod scale;
+mod slow_disks;
 mod stores;
 mod worker;
 
@@ -62,6 +64,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("long_log", long_log::measure),
     ("memory", memory::measure),
     ("disks", disks::measure),
+    ("redundancy", redundancy::measure),
     ("idle", operations::idle),
     ("cold_read", operations::cold_read),
     ("operations", operations::rates),

@@ -20,7 +20,8 @@ const LIMITS: [(&str, f64); 7] = [
 ];
 
 /// These need root, strace or the packages for other languages, or have a test of their own.
-const NOT_RUN: [&str; 6] = ["disks", "failover", "system_calls", "python", "node", "instructions"];
+const NOT_RUN: [&str; 7] =
+    ["disks", "redundancy", "failover", "system_calls", "python", "node", "instructions"];
 
 /// Runs a benchmark, and returns the row and the value of each figure.
 fn run(name: &str) -> Vec<(String, f64)> {

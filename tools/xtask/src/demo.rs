@@ -25,13 +25,13 @@ pub fn test(step: &Step) -> Result<()> {
     step.sh.set_var("SPANLOG", packages::command(step)?);
     step.sh.set_var("BUILD", packages::build(step)?);
     use_packages(step)?;
-    for part in ["disks", "drain", "queue", "languages"] {
+    for part in ["disks", "drain", "rebuild", "queue", "languages"] {
         step.check(part, cmd!(step.sh, "examples/demo/{part}.sh"));
     }
     Ok(())
 }
 
-/// Shows a store on three disks, a drain, a record queue, and one store in four languages.
+/// Shows a store on three disks, a drain, a rebuild, a record queue, and four languages.
 pub fn store(session: &Session) -> Result<()> {
     tools::set_up(&["demo"])?;
     session.step("demo", |step| {
@@ -39,6 +39,7 @@ pub fn store(session: &Session) -> Result<()> {
         use_command(step)?;
         step.run_in_terminal(cmd!(sh, "examples/demo/disks.sh"))?;
         step.run_in_terminal(cmd!(sh, "examples/demo/drain.sh"))?;
+        step.run_in_terminal(cmd!(sh, "examples/demo/rebuild.sh"))?;
 
         println!("\nThe next parts need the examples and the libraries.");
         sh.set_var("BUILD", packages::build(step)?);

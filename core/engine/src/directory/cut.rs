@@ -9,7 +9,7 @@
 //! does not hide the segments that the directory has got since. Nor does a cut hide a segment that
 //! the log lacks: see `engine/cuts.rs`.
 
-use super::aside::set_aside;
+use super::aside::{aside_dirs, set_aside};
 use super::change::ChangeGuard;
 use super::directories::Directories;
 use super::inventory::{Inventory, holds_records};
@@ -18,7 +18,7 @@ use super::retention::Directory;
 use super::watermarks::SavedWatermarks;
 use crate::base::offsets::Position;
 use crate::directory::registry::NO_QUEUE_FILES;
-use crate::disk::{Access, Disk, EntryKind, HEAD_BYTES};
+use crate::disk::{Access, Disk, EntryKind, HEAD_BYTES, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::SegmentLocation;
 use crate::files::segment::name::parse_segment_file;
@@ -165,5 +165,10 @@ fn remove_cut_files(disk: &dyn Disk, row: &Directory, saves_records: bool) -> Re
         }
     }
     // Also if there was none: an earlier attempt may have ended before this.
+    for aside in aside_dirs(&row.path).iter().filter(|_| saves_records) {
+        if ok_unless_exhausted(disk.stat(aside))?.flatten().is_some() {
+            ok_unless_exhausted(disk.sync_dir(aside))?;
+        }
+    }
     disk.sync_dir(&row.path)
 }

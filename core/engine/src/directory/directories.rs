@@ -15,6 +15,7 @@ use crate::directory::drives::{Drives, Manifests, State};
 use crate::directory::health::RootHealth;
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::ownership::{check_ownership, is_link_to_segments};
+use crate::directory::parity::ComputedMirror;
 use crate::directory::registry::{Abandoned, is_lost, is_queue_file_len, parse_label};
 use crate::directory::reserve::Reserve;
 use crate::directory::resolve::follow_labels;
@@ -377,6 +378,10 @@ impl Directories {
     /// or if it is a mirror.
     #[must_use]
     pub(crate) fn segment(&self, found: SegmentLocation) -> Arc<Segment> {
+        if MirrorKind::of(&found.path) == Some(MirrorKind::Computed) {
+            let listed_in = found.directory;
+            return computed_segment(self, found, listed_in);
+        }
         let is_fixed = self.is_read_only || MirrorKind::of(&found.path).is_some();
         let may_write = !is_fixed && self.drives.is_writable(found.directory);
         let access = if may_write { Access::Write } else { Access::Read };
@@ -668,4 +673,19 @@ fn first_queue_file(disk: &dyn Disk, dir: &Path, depth: u32) -> Result<Option<u6
         }
     }
     Ok(None)
+}
+
+/// Returns the segment of a `mirror` that a parity yields. It is offline whenever the directory
+/// `listed_in` is.
+pub(crate) fn computed_segment(
+    directories: &Directories,
+    mirror: SegmentLocation,
+    listed_in: u64,
+) -> Arc<Segment> {
+    let drives = Arc::clone(&directories.drives);
+    let disk = drives.disk_of(listed_in);
+    let location = SegmentLocation { directory: listed_in, ..mirror.clone() };
+    let mut segment = Segment::existing(&disk, &directories.budget, location, Access::Read);
+    segment.set_finder(Box::new(ComputedMirror { drives, mirror }));
+    Arc::new(segment)
 }

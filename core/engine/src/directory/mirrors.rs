@@ -2,10 +2,12 @@
 //!
 //! A mirror becomes *void* if the log changes while its file can be neither written nor removed.
 //! The record says so before the change counts as durable. It is numbered, and is kept in the root
-//! and in every folder, so that no single disk is needed to read the latest one.
+//! and in every folder, so that no single disk is needed to read the latest one. Only a new
+//! [`MirrorValidity::durable_limit`] goes to the root alone.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -20,6 +22,7 @@ use crate::directory::registry::Registry;
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, ok_unless_exhausted, store_dir_exists};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::envelope::{self, Kind};
+use crate::files::segment::parity::{ParityShape, group_of, parse_parity_name};
 use crate::files::segment::{Mirror, MirrorKind, SegmentLocation, parse_mirror_name};
 use crate::files::{MIRRORS, private_dir};
 use crate::options::Redundancy;
@@ -31,6 +34,9 @@ pub struct MirrorValidity {
     pub number: u64,
     /// By the id of a directory: its mirrors are valid if their segments end no later than this.
     pub ends: BTreeMap<u64, Position>,
+    /// No flush has reported a record at or after this position as durable. It is the end of a
+    /// segment, or `None` if that is not known.
+    pub durable_limit: Option<Position>,
 }
 
 impl MirrorValidity {
@@ -52,7 +58,7 @@ impl MirrorValidity {
     }
 
     pub(crate) fn includes(&self, found: &SegmentLocation) -> bool {
-        found.base + found.len <= self.end_of(found.directory)
+        span_of(found).end <= self.end_of(found.directory)
     }
 
     /// Voids the mirrors in the directory `id` that have positions from `start` on. Returns true if
@@ -65,8 +71,9 @@ impl MirrorValidity {
         is_lower
     }
 
-    /// Likewise in all directories.
+    /// Likewise in all directories, for a log that is changed without its mirrors.
     pub(crate) fn void_all(&mut self, start: Position) {
+        self.durable_limit = None;
         for end in self.ends.values_mut() {
             *end = start.min(*end);
         }
@@ -122,27 +129,50 @@ fn save_in_root(directories: &Arc<Directories>, bytes: &[u8]) -> Result<()> {
 #[derive(Debug)]
 pub(crate) struct MirrorFolder {
     pub(crate) path: PathBuf,
-    pub(crate) files: Vec<SegmentLocation>,
+    files: Vec<SegmentLocation>,
+    /// The files of its parities, each with the positions of its group.
+    parities: Vec<(SegmentLocation, Range<Position>)>,
 }
 
 impl MirrorFolder {
+    /// Returns its mirrors, and those that its parities yield for segments of `segment_len` bytes.
+    pub(crate) fn mirrors(self, segment_len: u64) -> Vec<SegmentLocation> {
+        let mut mirrors = self.files;
+        for (file, group) in self.parities {
+            match ParityShape::of_file(&group, segment_len, file.len) {
+                Some(shape) => mirrors.extend(shape.mirrors(&file.path, file.directory)),
+                // Like any mirror of the wrong length, it is void.
+                None => {
+                    let path = MirrorKind::Computed.path(&file.path, file.base);
+                    mirrors.push(SegmentLocation { len: 0, path, ..file });
+                }
+            }
+        }
+        mirrors
+    }
+
     /// Lists the folder of the directory `id` at `dir`, if it has one.
     pub(crate) fn find(disk: &dyn Disk, id: u64, dir: &Path) -> Result<Option<Self>> {
         for (path, depth) in possible_folders(disk, dir)? {
             if !store_dir_exists(disk, &path, depth)? {
                 continue;
             }
-            let mut files = Vec::new();
-            for entry in disk.list(&path)? {
-                if entry.kind == EntryKind::File
-                    && let Some(base) = parse_mirror_name(&entry.name)
-                {
-                    files.push(SegmentLocation::of(&entry, base, path.join(&entry.name), id));
+            let mut folder = Self::empty(path);
+            for entry in disk.list(&folder.path)?.iter().filter(|one| one.kind == EntryKind::File) {
+                let at = |base| SegmentLocation::of(entry, base, folder.path.join(&entry.name), id);
+                if let Some(base) = parse_mirror_name(&entry.name) {
+                    folder.files.push(at(base));
+                } else if let Some(group) = parse_parity_name(&entry.name) {
+                    folder.parities.push((at(group.start), group));
                 }
             }
-            return Ok(Some(Self { path, files }));
+            return Ok(Some(folder));
         }
         Ok(None)
+    }
+
+    fn empty(path: PathBuf) -> Self {
+        Self { path, files: Vec::new(), parities: Vec::new() }
     }
 
     /// Creates the folder of the directory at `dir`.
@@ -152,7 +182,7 @@ impl MirrorFolder {
             outcome = outcome.or_else(|_| {
                 disk.make_dir(&path)?;
                 store_dir_exists(disk, &path, depth)?;
-                Ok(Self { path, files: Vec::new() })
+                Ok(Self::empty(path))
             });
         }
         outcome
@@ -179,7 +209,7 @@ fn possible_folders(disk: &dyn Disk, dir: &Path) -> Result<Vec<(PathBuf, usize)>
 /// Removes the mirrors of the directory at `dir`, and their folder unless it has other files.
 pub fn remove_mirrors(disk: &dyn Disk, dir: &Path) -> Result<()> {
     let Some(folder) = MirrorFolder::find(disk, 0, dir)? else { return Ok(()) };
-    for found in &folder.files {
+    for found in folder.files.iter().chain(folder.parities.iter().map(|(file, _)| file)) {
         disk.remove(&found.path)?;
     }
     if disk.stat(&folder.path.join(MIRRORS))?.is_some() {
@@ -223,6 +253,7 @@ impl FoundMirrors {
         let mut found = Self::default();
         let in_root = directories.disk.read(&private_dir(&directories.root).join(MIRRORS));
         let mut records = Vec::from_iter(ok_unless_exhausted(in_root)?.flatten());
+        let is_in_root = records.iter().any(|bytes| MirrorValidity::decode(bytes).is_ok());
         let drives = directories.drives();
         for row in directories.registry().directories.into_iter().filter(|row| !row.is_missing()) {
             let id = row.id;
@@ -237,12 +268,15 @@ impl FoundMirrors {
             let Some(listed) = ok_unless_exhausted(listed)? else { continue };
             found.listed.insert(id, listed.as_ref().map(|(folder, _)| folder.path.clone()));
             if let Some((folder, record)) = listed {
-                found.files.extend(folder.files);
+                found.files.extend(folder.mirrors(directories.segment_len()));
                 records.extend(record);
             }
         }
         let valid = records.iter().filter_map(|bytes| MirrorValidity::decode(bytes).ok());
         found.validity = valid.max_by_key(|validity| validity.number).unwrap_or_default();
+        if !is_in_root {
+            found.validity.durable_limit = None;
+        }
         Ok(found)
     }
 
@@ -259,8 +293,8 @@ impl FoundMirrors {
         let mut mirrors = Vec::new();
         for found in &self.files {
             if has_shape(found, len) && self.validity.includes(found) {
-                let is_complete = MirrorKind::of(&found.path) == Some(MirrorKind::Complete);
-                let end = if is_complete { found.base + len } else { flushed };
+                let is_partial = MirrorKind::of(&found.path) == Some(MirrorKind::Partial);
+                let end = if is_partial { flushed } else { found.base + len };
                 mirrors.push(Mirror::new(directories.segment(found.clone()), end));
             }
         }
@@ -277,9 +311,10 @@ pub(crate) fn list_stand_ins(
     let is_partial = registry.directories.iter().any(|row| row.is_missing());
     let segments = &mut inventory.segments;
     let count = segments.len();
-    let mut files: Vec<_> = mirrors.iter().map(|mirror| &mirror.file).collect();
-    files.sort_by_key(|file| Reverse(file.base()));
-    for file in files {
+    let mut mirrors = mirrors.to_vec();
+    mirrors.retain(|mirror| !mirror.is_computed() || has_other_members(segments, mirror));
+    mirrors.sort_by_key(|mirror| (Reverse(mirror.file.base()), mirror.is_computed()));
+    for file in mirrors.iter().map(|mirror| &mirror.file) {
         let Err(at) = segments.binary_search_by_key(&file.base(), |found| found.base) else {
             continue;
         };
@@ -299,6 +334,18 @@ pub(crate) fn list_stand_ins(
     has_changed
 }
 
+/// Returns true if only one member of the group of `parity` is not among the `segments`.
+fn has_other_members(segments: &[SegmentLocation], parity: &Mirror) -> bool {
+    let count_before = |position| segments.partition_point(|found| found.base < position);
+    let Range { start, end } = parity.span;
+    count_before(end) - count_before(start) + 1 == parity.members()
+}
+
+/// Returns the [`Mirror::span`] of the mirror that was `found`.
+pub(crate) fn span_of(found: &SegmentLocation) -> Range<Position> {
+    group_of(&found.path).unwrap_or(found.base..found.base + found.len)
+}
+
 /// Returns true if a file has the position and the length of a segment of `len` bytes.
 pub(crate) fn has_shape(found: &SegmentLocation, len: u64) -> bool {
     found.len == len && found.base.get().is_multiple_of(len)
@@ -314,7 +361,7 @@ pub fn check_two_disks(directories: &Directories, without: Option<u64>) -> Resul
     if rows.len() > 1 && may_differ(rows[0].disk()) {
         return Ok(());
     }
-    let text = "mirrors need directories for new segments on two disks";
+    let text = "redundancy needs directories for new segments on two disks";
     let advice = "add a directory on another disk, or set the option redundancy to none";
     Err(Error::new(ErrorKind::Invalid, text).at(&directories.root).with_advice(advice))
 }
@@ -326,9 +373,13 @@ mod tests {
     /// A record that cannot be decoded voids all mirrors, so no other test notices a change.
     #[test]
     fn the_encoding_is_pinned() {
-        let validity = MirrorValidity { number: 7, ends: [(2, Position::new(9))].into() };
+        let validity = MirrorValidity {
+            number: 7,
+            ends: [(2, Position::new(9))].into(),
+            durable_limit: Some(Position::new(8)),
+        };
         let bytes = envelope::encode(Kind::MirrorValidity, &validity);
-        assert_eq!(bytes[..14], *b"SPAN\x15\x01\0\0\0\x04\x07\x01\x02\x09");
+        assert_eq!(bytes[..16], *b"SPAN\x15\x01\0\0\0\x06\x07\x01\x02\x09\x01\x08");
         assert_eq!(MirrorValidity::decode(&bytes).unwrap(), validity);
     }
 }

@@ -27,6 +27,7 @@ mod mirrors;
 mod moving;
 mod next_segment;
 mod ownership;
+mod parity;
 mod policy;
 mod prefixes;
 mod probe;
@@ -85,7 +86,7 @@ pub(crate) use change::ChangeGuard;
 pub(crate) use cut::{
     apply_cuts, cut_missing, drop_applied_cuts, drop_outdated_cuts, exempt_from_cut,
 };
-pub(crate) use directories::queue_file_len_for;
+pub(crate) use directories::{computed_segment, queue_file_len_for};
 pub(crate) use drive::{CALL_LIMIT, Drive, Pending, call_limit};
 pub(crate) use following::find_next_segment;
 pub(crate) use inventory::holds_records;
@@ -95,9 +96,10 @@ pub(crate) use manifest::{
     outdate_logged, save_manifests, save_manifests_now, set_manifest_ends, set_manifest_start,
     void_ceilings, with_logged,
 };
-pub(crate) use mirrors::{FoundMirrors, MirrorFolder, has_shape, list_stand_ins};
+pub(crate) use mirrors::{FoundMirrors, MirrorFolder, has_shape, list_stand_ins, span_of};
 pub(crate) use moving::OldFiles;
 pub(crate) use moving::keep_old_mirror;
+pub(crate) use parity::{Extent, ParityFile, STRIPE_BYTES, has_checksum, read_extents, xor};
 pub(crate) use prefixes::read_marker;
 pub(crate) use registry::{Abandoned, is_lost, parse_label, without_segments};
 pub(crate) use remove::misleading_file;

@@ -15,6 +15,7 @@
 //! - **Callers of [`File::zero`](super::File::zero) and [`File::write_at`](super::File::write_at)**
 //!   follow the same rule: they change only bytes above every published watermark.
 //! - **Guarded copies** create no reference to the mapping, and may meet a concurrent write.
+//! - **A computed map** has no memory. It is read-only, and each access to it goes to its source.
 //! - **A slice keeps its map alive**, and a map keeps its memory alive. A removed file
 //!   stays usable until its last map is dropped.
 //! - **A forked child** keeps only the memory of a [`PinnedMap`]. Results that callers can hold
@@ -86,6 +87,18 @@ fn out_of_bounds(len: usize, at: u64, bytes: usize) -> ! {
     panic!("range out of bounds: {bytes} bytes at {at}, length {len}");
 }
 
+/// Reads `len` bytes of `file` to memory that need not be initialized.
+///
+/// # Safety
+/// `target` must be valid for writes of `len` bytes, and not be in a map.
+#[cold]
+unsafe fn read_to(file: &dyn File, at: u64, target: *mut u8, len: usize) -> Result<()> {
+    // SAFETY: the caller guarantees the target.
+    unsafe { ptr::write_bytes(target, 0, len) };
+    // SAFETY: it is initialized now, and nothing else refers to it.
+    file.read_at(at, unsafe { slice::from_raw_parts_mut(target, len) })
+}
+
 /// The contents of one file in memory. Any number of threads may read; `Map::writer` returns the
 /// only writer. Writes become durable through [`File::sync`](super::File::sync), not through this
 /// type.
@@ -112,6 +125,10 @@ pub struct Map {
     monitor: OnceLock<Weak<Monitor>>,
     /// Tracks the changes to an in-memory file.
     changes: Option<Arc<Mutex<Changes>>>,
+    /// Supplies the bytes of a computed file, for which the map has no memory.
+    source: Option<Arc<dyn File>>,
+    /// Neither of those is set. So a read has to test only this.
+    is_plain: bool,
     /// A simulated fault of an in-memory file: see [`Map::set_unreadable`].
     unreadable: Mutex<Option<(PathBuf, Range<u64>)>>,
 }
@@ -125,6 +142,21 @@ impl Map {
         let unmap_on_fork = Some(unsafe { UnmapOnFork::new(&memory) });
         let path = Some(path.clone());
         Arc::new(Self { path, inode, unmap_on_fork, ..Self::new(memory, access) })
+    }
+
+    /// Creates a read-only map whose bytes are read from `source` on each access. `path` is
+    /// reported in errors.
+    pub(crate) fn computed(source: Arc<dyn File>, path: &Path) -> Result<Arc<Self>> {
+        let memory = MmapMut::map_anon(1).map_err(|error| Error::io("map file", path, error))?;
+        let len = source.len_bytes() as usize;
+        let map = Self::new(Arc::new(memory.into()), Access::Read);
+        Ok(Arc::new(Self { len, source: Some(source), is_plain: false, ..map }))
+    }
+
+    /// Returns true for such a map. It has no [`Map::bare_bytes`].
+    #[inline]
+    pub(crate) fn is_computed(&self) -> bool {
+        self.source.is_some()
     }
 
     fn new(memory: Arc<MmapRaw>, access: Access) -> Self {
@@ -142,6 +174,8 @@ impl Map {
             inode: 0,
             monitor: OnceLock::new(),
             changes: None,
+            source: None,
+            is_plain: true,
             unreadable: Mutex::default(),
         }
     }
@@ -177,7 +211,7 @@ impl Map {
     #[doc(hidden)]
     pub fn bare_bytes(&self, range: Range<u64>, published: Published) -> Option<&[u8]> {
         let readable = published.end().get().min(self.len as u64);
-        if range.start > range.end || range.end > readable {
+        if range.start > range.end || range.end > readable || self.is_computed() {
             return None;
         }
         let start = range.start as usize;
@@ -282,7 +316,11 @@ impl Map {
     #[inline(always)]
     unsafe fn load(&self, at: u64, target: *mut u8, len: usize) -> Result<()> {
         let source = self.address(within(self.len, at, len));
-        if self.changes.is_some() {
+        if !self.is_plain {
+            if let Some(file) = &self.source {
+                // SAFETY: the caller guarantees the target.
+                return unsafe { read_to(file.as_ref(), at, target, len) };
+            }
             self.populate(at..at + len as u64, Access::Read)?;
         }
         // SAFETY: the source is within the map, and the caller guarantees the target.
@@ -541,14 +579,18 @@ impl Map {
         let len = usize::try_from(len).expect("an in-memory file fits into the address space");
         let memory = MmapMut::map_anon(len).expect("there is memory for an in-memory file");
         let changes = Some(Arc::default());
-        Arc::new(Self { changes, ..Self::new(Arc::new(memory.into()), Access::Write) })
+        Arc::new(Self {
+            changes,
+            is_plain: false,
+            ..Self::new(Arc::new(memory.into()), Access::Write)
+        })
     }
 
     /// Returns another map of the same in-memory file.
     pub(super) fn share(&self, access: Access) -> Arc<Self> {
         assert!(self.changes.is_some(), "only the memory of an in-memory file is shared");
         let changes = self.changes.clone();
-        Arc::new(Self { changes, ..Self::new(Arc::clone(&self.memory), access) })
+        Arc::new(Self { changes, is_plain: false, ..Self::new(Arc::clone(&self.memory), access) })
     }
 
     /// Sets the bytes that the disk cannot read, and the path for errors. Their pages cannot be

@@ -14,6 +14,7 @@ use crate::disk::Disk;
 use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, write_metadata};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::is_mirror;
 use crate::files::{LOSSES, is_unreadable, private_dir};
 use crate::index::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill, backfill_end, restore};
@@ -617,6 +618,10 @@ pub fn prepare_for_broker(engine: &Engine) -> Result<()> {
     engine.directories.probe();
     let directories = engine.directories.all();
     check_present(&directories, "a broker needs the whole log")?;
+    if let Some(stand_in) = engine.log.snapshot().segments().iter().find(|one| is_mirror(one)) {
+        let error = Error::new(ErrorKind::Offline, "the segment has yet to be rebuilt");
+        return Err(error.with_advice("rebalance the store first").at(stand_in.path()));
+    }
     if let Some(row) = directories.iter().find(|row| row.cut.is_some()) {
         let text = "the directory has files after the end of the log: make it writable first";
         return Err(Error::new(ErrorKind::Offline, text).at(&row.path));

@@ -48,6 +48,11 @@ impl Engine {
         );
         apply_cuts(&self.directories);
         use_stand_ins(self);
+        self.complete_segments();
+    }
+
+    /// Gives the segments what they have left on a failed disk, if that is back or has a mirror.
+    pub(crate) fn complete_segments(&self) {
         take_back_prefixes(self);
         give_up_torn(self);
         if let Err(error) = settle_doubts(self) {

@@ -4,15 +4,19 @@
 //! its directory is back. If no directory can have it any more, the mirror gets its name.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Engine;
 use super::losses::announce_return;
+use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
-use crate::directory::{ChangeGuard, Directories, FoundMirrors, Removal, has_shape};
+use crate::directory::{
+    ChangeGuard, Directories, FoundMirrors, Removal, computed_segment, has_shape,
+};
 use crate::disk::EntryKind;
 use crate::error::Result;
 use crate::files::segment::name::{parse_segment_file, segment_name};
-use crate::files::segment::{Mirror, Segment, SegmentLocation, is_mirror};
+use crate::files::segment::{Mirror, Segment, SegmentList, SegmentLocation, is_mirror};
 use crate::files::{MIRRORS, private_dir};
 use crate::log::{LogState, MirrorGuard, clear_failure, review_folders};
 
@@ -46,38 +50,101 @@ pub(crate) fn add_stand_ins(engine: &Engine) {
             continue;
         }
         let current = log.snapshot().find(base).cloned();
+        let is_standing_in = current.as_ref().is_some_and(|one| one.path() == mirror.file.path());
         let is_needed = match &current {
-            Some(segment) => is_missing(segment.directory()),
+            Some(segment) => is_standing_in || is_missing(segment.directory()),
             // Only the healer puts back what was given up.
             None => !engine.directories.registry().is_given_up(base),
         };
-        if is_needed && snapshot.prefix_at(base).is_none_or(|prefix| prefix.is_lost()) {
-            let stand_in = engine.directories.segment(mirror.file.location());
-            has_changed |= log.install(&stand_in, current.as_ref());
+        if !is_needed || snapshot.prefix_at(base).is_some_and(|prefix| !prefix.is_lost()) {
+            continue;
         }
+        let location = mirror.file.location();
+        let stand_in = match lack_of(&log.snapshot(), mirror, is_missing) {
+            None if current.as_ref().is_some_and(|one| one.directory() == location.directory)
+                && is_standing_in =>
+            {
+                continue;
+            }
+            None => engine.directories.segment(location),
+            // It is offline with that directory, and lost if that is removed.
+            Some(Lack::Directory(id))
+                if is_standing_in && current.as_ref().is_some_and(|one| one.directory() != id) =>
+            {
+                computed_segment(&engine.directories, location, id)
+            }
+            Some(_) => continue,
+        };
+        has_changed |= log.install(&stand_in, current.as_ref());
     }
     if has_changed {
+        log.mirrors.has_new_stand_ins.store(true, Ordering::Release);
         announce_return(engine);
     }
 }
 
+/// Why a parity cannot yield a member of its group.
+enum Lack {
+    /// The directory with this id is missing, and has another member.
+    Directory(u64),
+    /// Another member has no file of its own.
+    File,
+}
+
+/// Returns what keeps `mirror` from being computed, if it is such a mirror.
+fn lack_of(
+    segments: &SegmentList,
+    mirror: &Mirror,
+    is_missing: impl Fn(u64) -> bool,
+) -> Option<Lack> {
+    let len = mirror.file.len_bytes();
+    let mut lack = None;
+    for base in (mirror.span.start.get()..mirror.span.end.get()).step_by(len as usize) {
+        match segments.find(Position::new(base)) {
+            _ if base == mirror.file.base().get() => {}
+            Some(member) if !is_mirror(member) && is_missing(member.directory()) => {
+                return Some(Lack::Directory(member.directory()));
+            }
+            Some(member) if !is_mirror(member) => {}
+            _ => lack = Some(Lack::File),
+        }
+    }
+    lack
+}
+
 /// Lists the directories that are new or back, and ends the stand-ins that are no longer needed.
-pub(crate) fn review_directories(engine: &Engine, _change: &ChangeGuard<'_>) {
-    let log = &engine.log;
-    for row in review_folders(log) {
-        if let Err(error) = take_back_files(engine, &row) {
+/// Returns true if there were such directories.
+pub(crate) fn review_directories(engine: &Engine, _change: &ChangeGuard<'_>) -> bool {
+    // A directory may have been missing only between two reviews.
+    let is_any_suspect = engine.log.mirrors.has_new_stand_ins.swap(false, Ordering::AcqRel);
+    let returned = review_folders(&engine.log);
+    let mut rows = engine.directories.registry().directories;
+    rows.retain(|row| {
+        is_any_suspect && !row.is_missing() || returned.iter().any(|one| one.id == row.id)
+    });
+    for row in &rows {
+        if let Err(error) = take_back_files(engine, row) {
             log::debug!("cannot list a directory that is back yet: {error}");
-            MirrorGuard::new(log).unlist(row.id);
+            MirrorGuard::new(&engine.log).unlist(row.id);
         }
     }
     add_stand_ins(engine);
+    promote_stand_ins(engine);
+    !returned.is_empty()
+}
+
+/// Makes the mirrors the files of the segments that no directory can have any more.
+fn promote_stand_ins(engine: &Engine) {
+    let log = &engine.log;
     let rows = engine.directories.registry().directories;
     let is_known = |row: &Directory| row.is_online() && MirrorGuard::new(log).is_listed(row.id);
     if log.status.is(LogState::EndMissing) || !rows.iter().all(is_known) {
         return;
     }
     let snapshot = log.snapshot();
-    for mirror in snapshot.mirrors().iter().filter(|mirror| snapshot.is_standing_in(mirror)) {
+    for mirror in
+        snapshot.mirrors().iter().filter(|one| !one.is_computed() && snapshot.is_standing_in(one))
+    {
         if engine.is_closed() {
             return;
         }

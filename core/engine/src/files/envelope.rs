@@ -75,6 +75,8 @@ pub enum Kind {
     Agent = 20,
     /// Which mirrors are valid.
     MirrorValidity = 21,
+    /// The header of a parity.
+    Parity = 22,
 }
 
 /// Returns the envelope of a value.

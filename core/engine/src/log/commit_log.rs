@@ -1,5 +1,6 @@
 //! The commit log: its segments, watermarks and locks.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -10,7 +11,7 @@ use crate::base::sync::{Mutex, MutexGuard, RwLock};
 use crate::base::watermark::{Published, Watermark};
 use crate::directory::{Directories, Pending, Removal};
 use crate::disk::{Throttle, WriteGauge};
-use crate::files::segment::name::segment_name;
+use crate::files::segment::name::{segment_name, stored_path};
 use crate::files::segment::{Segment, SegmentList};
 use crate::log::ceilings::Ceilings;
 use crate::log::left_behind::LeftBehind;
@@ -272,19 +273,17 @@ impl Log {
         expire_old_files(self, start);
         let mut segments = self.segments.write();
         let removed = segments.remove_before(start);
-        let mirrors = segments.remove_mirrors(|mirror| mirror.file.end() <= start);
+        let mirrors = segments.remove_mirrors(|mirror| mirror.has_expired(start));
         drop(segments);
-        let is_second = |file: &&Arc<Segment>| removed.iter().all(|one| one.path() != file.path());
-        let mirrors = mirrors.iter().map(|mirror| &mirror.file).filter(is_second);
-        for segment in removed.iter().chain(mirrors) {
+        let mut files = BTreeSet::new();
+        for segment in removed.iter().chain(mirrors.iter().map(|mirror| &mirror.file)) {
             segment.set_deleted();
-            // Otherwise the process that writes the log has deleted them.
-            if !self.status.is(LogState::ReadOnly) {
-                self.directories.drives().remove_later(
-                    segment.directory(),
-                    segment.path(),
-                    Removal::Expired,
-                );
+            files.insert((stored_path(segment.path()), segment.directory()));
+        }
+        // Otherwise the process that writes the log has deleted them.
+        if !self.status.is(LogState::ReadOnly) {
+            for (path, id) in files {
+                self.directories.drives().remove_later(id, path, Removal::Expired);
             }
         }
         removed

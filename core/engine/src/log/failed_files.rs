@@ -110,7 +110,7 @@ pub(crate) fn complete_prefix(log: &Log, base: Position, old: &OldFile) -> Resul
         log.left_behind.keep_only(&old.torn);
         Ok(())
     })?;
-    if is_complete && old.is_mirror() {
+    if is_complete && old.segment.is_none() && log.mirrors.is_used() {
         remove_awaited(log, base, awaited);
     }
     let Some(file) = old.segment.as_ref().filter(|_| is_complete) else { return Ok(is_complete) };

@@ -97,14 +97,19 @@ pub(super) fn fail_over(
     Ok(())
 }
 
-/// Returns the ids of the directories on the disks that have a mirror of the segment at `base`.
+/// Returns the ids of the directories on the disks that protect the segment at `base`: with a
+/// mirror, or with a part of its group.
 pub(crate) fn directories_beside_mirrors(log: &Log, base: Position) -> Vec<u64> {
     let registry = log.directories.registry();
+    let snapshot = log.snapshot();
     let mut ids = Vec::new();
-    for mirror in log.snapshot().mirrors_at(base) {
-        let disk = registry.find(mirror.file.directory()).map(|row| row.disk());
-        let beside = registry.directories.iter().filter(|row| Some(row.disk()) == disk);
-        ids.extend(beside.map(|row| row.id));
+    for mirror in snapshot.mirrors_at(base) {
+        let members = snapshot.overlapping(mirror.span.clone()).iter();
+        for file in members.filter(|member| member.base() != base).chain([&mirror.file]) {
+            let disk = registry.find(file.directory()).map(|row| row.disk());
+            let beside = registry.directories.iter().filter(|row| Some(row.disk()) == disk);
+            ids.extend(beside.map(|row| row.id));
+        }
     }
     ids
 }
@@ -202,7 +207,9 @@ impl Failover<'_> {
         // Until the first flush after a crash, a mirror knows better than the watermark.
         let snapshot = log.snapshot();
         let mirrored = snapshot.mirrors_at(base).iter().map(|mirror| mirror.end().min(end));
-        let durable_end = mirrored.fold(log.flushed().max(base), Position::max);
+        let inherited = log.mirrors.inherited_end.get().map(|&inherited| inherited.min(end));
+        let known = mirrored.max().or(inherited).unwrap_or(base);
+        let durable_end = log.flushed().max(base).max(known);
         Some(Prefix { durable_end, ..Prefix::offline(base..end, Some(segment.directory())) })
     }
 

@@ -15,13 +15,14 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::directory::Directories;
-use crate::disk::{File, PAGE_BYTES, is_device_error};
+use crate::disk::{File, PAGE_BYTES, is_device_error, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{MARKER_BYTES, Prefix, RecordBuffer, Segment, SegmentList};
 use crate::log::examine::Examiner;
 use crate::log::fill::{MIN_FILLER_BYTES, filler, stamped_filler};
 use crate::log::recover::{CHUNK_BYTES, Scan, search};
 use crate::log::{DamageCause, DamagedRange, Log, SPOILED_HEAD, Sectors};
+use crate::options::Redundancy;
 use crate::record::{Content, MessageView, PADDING_BYTES, Stamp, padding};
 
 /// The usual length of a filler. Even the last one stays below RocketMQ's limit for a message.
@@ -135,6 +136,12 @@ impl OldFile {
                 // As after a power failure, the records that were not durable are lost.
                 return Ok(Some(Self { mirror, ..Self::new(None, prefix.unflushed()) }));
             }
+        }
+        // Its first flush would have created the mirror.
+        let has_redundancy = directories.policy().redundancy != Redundancy::None;
+        if has_redundancy && prefix.may_lack_file() && !prefix.is_lost() {
+            let found = ok_unless_exhausted(found)?.flatten();
+            return Ok(found.or_else(|| Some(Self::new(None, prefix.range.clone()))));
         }
         found
     }

@@ -12,7 +12,7 @@ use crate::disk::{
     Hint, PAGE_BYTES, PinnedMap, Slice, is_device_error, is_out_of_resources, refresh_guard,
 };
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Prefix, SHORT_RECORD_BYTES, Segment, SegmentList};
+use crate::files::segment::{Mirror, Prefix, SHORT_RECORD_BYTES, Segment, SegmentList};
 use crate::log::{DamageList, Log, LogState};
 use crate::record::{MessageView, SIZE_PREFIX_BYTES, check_size};
 
@@ -40,6 +40,8 @@ pub struct LogReader {
     /// The bytes of the spans that are kept, and then those of the latest one. `None` if spans
     /// refer to the mappings instead.
     copies: Option<Vec<u8>>,
+    /// Takes its place in that case, for the spans of computed mappings.
+    computed: Vec<u8>,
     /// The length of those that are kept.
     kept: usize,
     /// The bytes from this position on were just written.
@@ -107,6 +109,7 @@ impl Log {
             maps: Vec::new(),
             kept_maps: 0,
             copies: Some(Vec::new()),
+            computed: Vec::new(),
             kept: 0,
             // The system may drop the pages that it failed to write.
             fresh: if is_poisoned { visible.end() } else { self.flushed().max(last_bytes) },
@@ -132,6 +135,7 @@ impl LogReader {
             maps: Vec::new(),
             kept_maps: 0,
             copies: Some(Vec::new()),
+            computed: Vec::new(),
             kept: 0,
             fresh: Position::ZERO,
             resident: Position::ZERO..Position::ZERO,
@@ -210,17 +214,38 @@ impl LogReader {
         }
     }
 
+    /// Returns the number of bytes from `position` on that a mirror has, if they are offline with
+    /// this `error`. Otherwise it returns that.
+    #[cold]
+    pub(crate) fn mirrored(&self, position: Position, error: Error) -> Result<u64> {
+        if self.snapshot.prefix_at(position).is_none_or(Prefix::is_lost) {
+            return Err(error);
+        }
+        let mirrors = self.snapshot.mirrors_at(position).iter();
+        match mirrors.map(|mirror| self.usable_end(mirror, position)).max() {
+            Some(end) if position < end => Ok(end - position),
+            _ => Err(error),
+        }
+    }
+
+    fn readable_in_any_copy(&mut self, position: Position) -> Result<u64> {
+        self.readable(position).or_else(|error| self.mirrored(position, error))
+    }
+
+    /// A mirror has fillers for the records of a prefix that were not durable.
+    fn usable_end(&self, mirror: &Mirror, position: Position) -> Position {
+        let prefix = self.snapshot.prefix_at(position);
+        prefix.map_or(mirror.end(), |prefix| mirror.end().min(prefix.durable_end))
+    }
+
     /// Reads from a mirror what has failed with `error`. Later reads stay there.
     #[cold]
     fn read_mirror(&mut self, position: Position, len: u32, error: Error) -> Result<Span> {
         if !matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline | ErrorKind::Corrupt) {
             return Err(error);
         }
-        // The mirror has fillers for the rest of a prefix.
-        let prefix = self.snapshot.prefix_at(position);
-        let limit = prefix.map_or(Position::MAX_STORED, |prefix| prefix.durable_end);
         for mirror in self.snapshot.clone().mirrors_at(position) {
-            let range = position..mirror.end().min(limit);
+            let range = position..self.usable_end(mirror, position);
             if range.end.since(position) < u64::from(len) {
                 continue;
             }
@@ -247,7 +272,11 @@ impl LogReader {
         let at = position - mapped.segment.base();
         // A segment is shorter than 2 GiB, and a reader has far fewer mappings.
         let span = Span { map: index as u32, at: at as u32, len, copy: self.kept };
-        if let Some(copies) = &mut self.copies {
+        let copies = match &mut self.copies {
+            None if mapped.map().is_computed() => Some(&mut self.computed),
+            copies => copies.as_mut(),
+        };
+        if let Some(copies) = copies {
             copies.truncate(self.kept);
             let copied = mapped.map().read_into(span.in_map(), copies);
             copied.map_err(|error| self.read_error(position, len, error))?;
@@ -260,7 +289,7 @@ impl LogReader {
     #[inline]
     pub(crate) fn record_span(&mut self, position: Position, size: u32) -> Result<Span> {
         let bytes = u64::from(size);
-        if bytes > SHORT_RECORD_BYTES && bytes <= self.readable(position)? {
+        if bytes > SHORT_RECORD_BYTES && bytes <= self.readable_in_any_copy(position)? {
             let header = self.span(position, SIZE_PREFIX_BYTES as u32)?;
             if read_i32(self.bytes(header), 0) != Some(size.cast_signed()) {
                 return Ok(header);
@@ -281,7 +310,7 @@ impl LogReader {
     /// Keeps the latest span valid as long as the reader exists.
     #[inline]
     pub(crate) fn keep(&mut self) {
-        self.kept = self.copies.as_ref().map_or(0, Vec::len);
+        self.kept = self.copies.as_ref().unwrap_or(&self.computed).len();
         self.kept_maps = self.maps.len();
     }
 
@@ -389,7 +418,7 @@ impl LogReader {
     /// # Errors
     /// `Gone` below the start of the log, `Offline` in a gap, `Invalid` past the end of the log.
     pub fn record(&mut self, position: Position) -> Result<Option<Span>> {
-        let left = self.readable(position)?;
+        let left = self.readable_in_any_copy(position)?;
         let head = self.span(position, SIZE_PREFIX_BYTES.min(left) as u32)?;
         self.prefetch(position, PREFETCH_BYTES);
         let Ok(size) = check_size(self.bytes(head), left) else { return Ok(None) };
@@ -437,8 +466,11 @@ impl LogReader {
             return &copies[span.copy..][..span.len as usize];
         }
         let mapped = &self.maps[span.map as usize];
-        let bytes = mapped.map().bare_bytes(span.in_map(), self.within(mapped));
-        bytes.expect("the span was checked when it was created")
+        if let Some(bytes) = mapped.map().bare_bytes(span.in_map(), self.within(mapped)) {
+            return bytes;
+        }
+        assert!(mapped.map().is_computed(), "the span was checked when it was created");
+        &self.computed[span.copy..][..span.len as usize]
     }
 
     /// Returns the bytes of a span as an owned slice. It does not keep the other copies in memory.
@@ -449,7 +481,7 @@ impl LogReader {
         }
         let mapped = &self.maps[span.map as usize];
         let slice = mapped.map().bare_slice(span.in_map(), self.within(mapped));
-        slice.expect("the span was checked when it was created")
+        slice.unwrap_or_else(|| Slice::copy_of(self.bytes(span)))
     }
 
     /// Returns the segment of a span.

@@ -8,8 +8,8 @@ use crate::base::offsets::Position;
 use crate::directory::Directories;
 use crate::disk::{HEAD_BYTES, PAGE_BYTES, is_device_error};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::Segment;
 use crate::files::segment::name::parse_segment_file;
+use crate::files::segment::{Segment, is_mirror};
 use crate::log::damage::overlap;
 use crate::log::{LogState, Status};
 
@@ -138,7 +138,7 @@ impl Sectors {
         };
         let fresh = Self { bad: Vec::new(), ..self.clone() };
         let mut samples = fresh.samples(self.segment.len_bytes());
-        let is_dead = !bases.contains(&self.segment.base())
+        let is_dead = !bases.contains(&self.segment.base()) && !is_mirror(&self.segment)
             || samples.all(|outcome| outcome.is_err_and(|error| is_device_error(&error)));
         is_dead && !self.segment.is_moved()
     }

@@ -167,10 +167,15 @@ pub(crate) fn walk_chunk_in(
 ) -> Result<Chunk> {
     let position = range.start;
     let mut reader = log.reader();
-    let left = reader.readable(position)?.min(range.end - position);
-    // A padding may be followed by a hole, so nothing is loaded past the increment.
-    let increment_end = reader.segment_at(position)?.increment_end(position + PADDING_BYTES);
-    let mut len = left.min(CHUNK_BYTES).min(increment_end - position);
+    let left = match reader.readable(position) {
+        Ok(left) => {
+            // A padding may be followed by a hole, so nothing is loaded past the increment.
+            let end = reader.segment_at(position)?.increment_end(position + PADDING_BYTES);
+            left.min(end - position)
+        }
+        Err(error) => reader.mirrored(position, error)?,
+    };
+    let mut len = left.min(CHUNK_BYTES).min(range.end - position);
     for _ in 0..2 {
         let span =
             reader.span(position, u32::try_from(len).expect("a segment is shorter than 2 GiB"))?;
@@ -183,6 +188,8 @@ pub(crate) fn walk_chunk_in(
         let Some(span) = reader.record(position)? else { break };
         len = u64::from(span.len);
     }
+    // If only the mirror was read, the segment may still have a valid record there.
+    reader.readable(position)?;
     Err(corrupt_at(&reader, position))
 }
 

@@ -310,6 +310,9 @@ impl Cleaner {
         let mut deleted = Vec::new();
         for at in 0..plan.delete_count.min(max_segments) {
             let decision = &plan.decisions[at];
+            if is_later_member(&plan, at) {
+                continue;
+            }
             if !is_forced(decision) {
                 deleted.extend(self.delete_first(decision, now_ms)?);
                 continue;
@@ -317,7 +320,8 @@ impl Cleaner {
             engine.probe();
             deleted.extend(self.delete_forced(decision, now_ms)?);
             if self.has_stopped_forcing() {
-                plan.keep_from(at + 1, Reason::KeptFreesNothing);
+                let next = plan.decisions.partition_point(|one| one.base < end_of(decision));
+                plan.keep_from(next, Reason::KeptFreesNothing);
                 break;
             }
         }
@@ -340,8 +344,10 @@ impl Cleaner {
             VacateRequest { end: before, required: before, limit: before, is_urgent: false };
         loop {
             let (plan, holders) = self.plan_with_holds(options, now_ms, false, before);
-            for decision in trimmed(&plan) {
-                self.delete_first(decision, now_ms)?;
+            for (at, decision) in trimmed(&plan).enumerate() {
+                if !is_later_member(&plan, at) {
+                    self.delete_first(decision, now_ms)?;
+                }
             }
             let start = self.engine.log.start();
             if !plan.may_continue() {
@@ -370,9 +376,16 @@ impl Cleaner {
         engine.check_open()?;
         // The last segment is never deleted, and a crash may have lost the empty one after it.
         engine.log.raw().open_segment()?;
+        let snapshot = engine.log.snapshot();
+        let mut later = snapshot.mirrors_in(&(end..Position::MAX_STORED)).iter();
+        if later.any(|mirror| mirror.has_expired(end) && snapshot.is_standing_in(mirror)) {
+            let text = "cannot delete a segment while another one of its group is being rebuilt";
+            return Err(Error::new(ErrorKind::Locked, text).at(&engine.root));
+        }
         schedule.restart();
         let now_ms = engine.clock.now_ms();
-        for decision in self.plan(now_ms, false).decisions.iter().filter(|one| one.base < end) {
+        let (plan, _) = self.plan_with_holds(&engine.policy(), now_ms, true, Position::ZERO);
+        for decision in plan.decisions.iter().filter(|one| one.base < end) {
             if !decision.deletes {
                 let text = format!("cannot delete a segment as the leader has: {}", decision.text);
                 let error = Error::new(ErrorKind::Locked, text).at(&engine.root);
@@ -594,6 +607,9 @@ impl Cleaner {
         let mut infos = Vec::with_capacity(segments.len());
         for (at, segment) in segments.iter().enumerate() {
             let mut time_ms = None;
+            let parities =
+                snapshot.mirrors_at(segment.base()).iter().filter(|one| one.is_computed());
+            let group_end = parities.map(|parity| parity.span.end).max().unwrap_or_default();
             if young <= options.max_forced_per_round {
                 time_ms = last_store_ms(snapshot, at, indexed);
             }
@@ -616,7 +632,8 @@ impl Cleaner {
                     last_ms = times.clock_steps.correct(segment.base(), last_ms);
                 }
                 if last_ms <= now_ms && now_ms.abs_diff(last_ms) < retention_ms {
-                    young += 1;
+                    // The last member dates its group.
+                    young += u32::from(group_end <= segment.end());
                 }
                 time_ms = Some(last_ms);
             }
@@ -626,6 +643,7 @@ impl Cleaner {
                 allocated: segment.allocated_bytes(),
                 directory: directory_index(directories, segment),
                 mirror: mirror_index(directories, snapshot, segment),
+                group_end,
                 last_store_ms: time_ms,
                 held: segment.is_held(),
             });
@@ -769,12 +787,18 @@ fn trimmed(plan: &CleanPlan) -> impl Iterator<Item = &SegmentDecision> {
     plan.deleted().iter().take_while(|decision| decision.reason == Reason::Trimmed)
 }
 
+/// Returns true if the segment at index `at` is deleted together with the previous one.
+fn is_later_member(plan: &CleanPlan, at: usize) -> bool {
+    at > 0 && plan.decisions[at].base < plan.decisions[at - 1].group_end
+}
+
 fn is_forced(decision: &SegmentDecision) -> bool {
     matches!(decision.reason, Reason::Forced { .. })
 }
 
+/// Returns the start of the log once a segment is deleted, with its whole group.
 fn end_of(decision: &SegmentDecision) -> Position {
-    decision.base + decision.len_bytes
+    (decision.base + decision.len_bytes).max(decision.group_end)
 }
 
 /// Removes queue entries and index files below the start of the log.
@@ -793,6 +817,7 @@ fn directory_index(directories: &[Directory], segment: &Segment) -> usize {
 
 /// Likewise for the mirror of `segment`, if it has one.
 fn mirror_index(directories: &[Directory], log: &SegmentList, segment: &Segment) -> Option<usize> {
-    let mirror = log.mirrors_at(segment.base()).iter().find(|one| !log.is_standing_in(one))?;
+    let mut mirrors = log.mirrors_at(segment.base()).iter();
+    let mirror = mirrors.find(|one| one.is_first() && log.is_extra(one))?;
     Some(directory_index(directories, &mirror.file))
 }

@@ -4,7 +4,7 @@
 //! when. What the roles demand is derived from the current state, so it continues after a restart
 //! without having been saved. A rebalancing is a list of moves that ends with the process.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +25,7 @@ use crate::engine::stand_ins::{has_had_mirrors, reload_mirrors, uses_mirrors};
 use crate::engine::torn::take_back_prefix;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
+use crate::files::segment::parity::group_of;
 use crate::files::segment::{PrefixState, Segment, SegmentList, is_mirror, last_store_ms};
 use crate::log::{BadSectors, CopyError, Relocation, finish_move, old_files_of};
 use crate::maintenance::redundancy::{
@@ -378,6 +379,10 @@ impl Mover {
         let step_bytes = if rate == 0 { most } else { most.min(rate / 10) }.max(MIN_STEP_BYTES);
         self.plan_if_due(work, now_ms);
         if uses_mirrors(&self.engine) {
+            let has_moves = work.relocation.is_some() || !self.schedule.lock().required.is_empty();
+            if has_moves {
+                work.rebuild.postpone_savings();
+            }
             let copied = work.rebuild.step(&self.engine, step_bytes);
             let blocked = work.rebuild.why_blocked(&self.engine);
             let blocked = blocked.or_else(|| work.failure.as_ref().map(Error::duplicate));
@@ -460,11 +465,14 @@ impl Mover {
         schedule.required = moves.into();
     }
 
-    /// Returns the moves that give a file to the segments that are only in their mirrors.
+    /// Returns the moves that give a file to the stand-ins that need one.
     fn moves_of_stand_ins(&self, work: &mut Work) -> Vec<Move> {
         let snapshot = self.engine.log.snapshot();
         let mut segments = self.finished(&snapshot).to_vec();
-        segments.retain(|one| is_mirror(one) && !work.failed_segments.contains(&one.base()));
+        let layout = Layout::of(&self.engine);
+        segments
+            .retain(|one| layout.needs_file(one) && !work.failed_segments.contains(&one.base()));
+        segments.retain(|one| !self.engine.directories.is_missing(one.directory()));
         if segments.is_empty() || work.rebuild.awaited(&self.engine).is_some() {
             return Vec::new();
         }
@@ -494,7 +502,8 @@ impl Mover {
         });
         let snapshot = engine.log.snapshot();
         let mut segments = self.finished(&snapshot).to_vec();
-        segments.retain(|segment| !work.failed_segments.contains(&segment.base()));
+        let layout = Layout::of(engine);
+        segments.retain(|one| !work.failed_segments.contains(&one.base()) && !layout.is_stuck(one));
         let cold_end = if has_cold { self.cold_end(now_ms) } else { Position::ZERO };
         self.planner(directories, &segments).by_roles(cold_end)
     }
@@ -554,8 +563,18 @@ impl Mover {
         let places = segments
             .iter()
             .map(|segment| (segment.base(), segment.directory(), segment.allocated_bytes()));
-        MovePlanner::new(directories, places, self.engine.directories.segment_len())
-            .apart_from(Layout::of(&self.engine).disks_of_mirrors())
+        let layout = Layout::of(&self.engine);
+        let mut neighbors = BTreeMap::new();
+        for segment in segments {
+            // The group of such a segment is dissolved first if it has no disk to spare.
+            let is_draining = |row: &Directory| row.role == Role::Draining;
+            let must_move =
+                directories.iter().any(|row| row.id == segment.directory() && is_draining(row));
+            neighbors.insert(segment.base(), layout.neighbors(segment, must_move));
+        }
+        neighbors.retain(|_, all| !all.is_empty());
+        let len = self.engine.directories.segment_len();
+        MovePlanner::new(directories, places, len).apart_from(neighbors)
     }
 
     /// Takes the next move that is still possible from the schedule, and creates the file of its
@@ -634,7 +653,9 @@ impl Mover {
         if stays || !to.is_writer() || segment.directory() != from.id {
             return None;
         }
-        Some((Arc::clone(segment), to.clone()))
+        let neighbors = Layout::of(&self.engine).neighbors(segment, false);
+        let is_apart = neighbors.iter().all(|neighbor| neighbor.disk != to.disk());
+        if is_apart { Some((Arc::clone(segment), to.clone())) } else { None }
     }
 
     /// Copies the next bytes, and replaces the segment after the last ones. Returns the number of
@@ -651,6 +672,8 @@ impl Mover {
         // Only an operator's decision to empty the disk justifies a copy that lacks bytes.
         let bad_sectors = match role {
             Some(Role::Draining) if !work.lacks_prefix => BadSectors::LeaveBehind,
+            // Its parity and its old file stay, and the healer takes the rest from them if it can.
+            _ if group_of(relocation.copy.source.path()).is_some() => BadSectors::LeaveBehind,
             _ => BadSectors::Refuse,
         };
         let written = match relocation.step(&self.engine.log, max_bytes, bad_sectors) {

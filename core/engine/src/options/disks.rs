@@ -114,16 +114,18 @@ pub enum Redundancy {
     None,
     /// Each durable message is on two disks, which takes twice the space.
     Mirror,
+    /// Likewise for the newest segments. Up to ten older ones share a parity on a further disk.
+    Parity,
 }
 
-choices!(Redundancy, "redundancy": None = "none", Mirror = "mirror");
+choices!(Redundancy, "redundancy": None = "none", Mirror = "mirror", Parity = "parity");
 
 impl Redundancy {
     /// Returns the number of files that a new segment has.
     pub(crate) fn copies(self) -> u64 {
         match self {
             Self::None => 1,
-            Self::Mirror => 2,
+            Self::Mirror | Self::Parity => 2,
         }
     }
 }

@@ -34,9 +34,9 @@ macro_rules! store_options {
     /// How the directory of each new segment is chosen: `rocketmq` (round-robin), `free-space` (in
     /// proportion to free space) or `hash` (rendezvous hashing).
     placement: Placement = "rocketmq";
-    /// How messages are protected against the loss of a disk: `none`, or `mirror` (each durable
-    /// message is on two disks, which takes twice the space). Existing segments follow a
-    /// change in the background.
+    /// How messages are protected against the loss of a disk: `none`, `mirror` (each durable
+    /// message is on two disks, which takes twice the space) or `parity` (which also survives any
+    /// one disk, for a tenth more space on twelve). Existing segments follow in the background.
     redundancy: Redundancy = "none";
     /// Length of the segment files of a new store; an existing store keeps its length. 0 selects
     /// it by the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB, which disks of 32 GiB

@@ -17,7 +17,7 @@ use crate::index::consume_queue::Bounds;
 use crate::index::consume_queue::is_hidden;
 use crate::index::key_index::{IndexFile, KeyChain, KeyKind, Source, hash_record};
 use crate::log::{confirm_damage, corrupt_at, is_damage_at, skipped_sectors, walk_working_disks};
-use crate::options::OnDamage;
+use crate::options::{OnDamage, Redundancy};
 use crate::read::{Batch, ReadStatus};
 use crate::record::{MessageView, parse_offset_id};
 
@@ -413,12 +413,21 @@ impl<'a> Finder<'a> {
         if is_passed { Ok(()) } else { Err(error) }
     }
 
+    /// Returns true if `error` is about records that have died with their disk before they were
+    /// durable. A store with redundancy does not wait for those.
+    fn is_given_up(&self, error: &Error) -> bool {
+        let snapshot = self.batch.reader.snapshot();
+        let is_unflushed = |at| snapshot.end_of_unflushed(Position::new(at)).is_some();
+        self.engine.policy().redundancy != Redundancy::None
+            && error.offset().is_some_and(is_unflushed)
+    }
+
     /// Ignores an error if the options allow skipping what cannot be read.
     fn tolerate(&self, error: Error) -> Result<()> {
         let options = &self.engine.options;
         match error.kind() {
             ErrorKind::Gone => Ok(()),
-            ErrorKind::Offline if options.allow_offline => Ok(()),
+            ErrorKind::Offline if options.allow_offline || self.is_given_up(&error) => Ok(()),
             ErrorKind::Corrupt if options.on_damage == OnDamage::Skip => Ok(()),
             _ => Err(error),
         }

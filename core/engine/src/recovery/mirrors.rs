@@ -126,7 +126,8 @@ fn read_instead(survey: &mut Survey, mirror: &Mirror) {
 /// Gives the end of the log the files and the records that only its mirrors have. Returns true if
 /// files have changed their names, and the survey is outdated.
 pub(super) fn complete_from_mirrors(survey: &Survey) -> Result<bool> {
-    if survey.options.read_only || survey.snapshot.mirrors().is_empty() {
+    let limit = durable_limit(survey);
+    if survey.options.read_only || survey.snapshot.mirrors().is_empty() && limit.is_none() {
         return Ok(false);
     }
     let partial = partial_mirrors(survey);
@@ -139,17 +140,43 @@ pub(super) fn complete_from_mirrors(survey: &Survey) -> Result<bool> {
     }
     let Some(end) = ok_unless_exhausted(merge_records(survey))? else { return Ok(false) };
     let is_next = partial.first().is_some_and(|mirror| mirror.file.end() <= end);
-    if is_next && survey.snapshot.find(end).is_none() && survey.partial {
+    // The missing disk may have both a new segment and the partial mirror of the previous one.
+    let unused = limit.map(|limit| first_without_file(survey, limit)).filter(|base| *base <= end);
+    if let Some(base) = unused {
+        return create_next(survey, base);
+    }
+    // The missing disk may have a copy of that segment, with durable records.
+    let has_failed = survey.watermarks.as_ref().is_some_and(|saved| saved.has_failed_anywhere(end));
+    if is_next && !has_failed && survey.snapshot.find(end).is_none() && survey.partial {
         return create_next(survey, end);
     }
     Ok(false)
 }
 
-/// Returns the partial mirrors that show where the durable records end, in order.
-fn partial_mirrors(survey: &Survey) -> Vec<Arc<Mirror>> {
+/// Returns the first base from `base` on whose segment has no file.
+fn first_without_file(survey: &Survey, mut base: Position) -> Position {
+    while let Some(segment) = survey.snapshot.find(base) {
+        base = segment.end();
+    }
+    base
+}
+
+/// Returns true if the log may end after its durable records, whatever a missing disk has.
+fn may_cut(survey: &Survey) -> bool {
     let is_refused = survey.partial && why_all_are_needed(survey).is_some();
     // Other nodes decide where the log of a node ends.
-    if survey.acknowledged.is_some() || is_refused && !survey.options.allow_offline {
+    survey.acknowledged.is_none() && (!is_refused || survey.options.allow_offline)
+}
+
+/// Returns the end of the last segment with a durable record, if a disk is missing.
+fn durable_limit(survey: &Survey) -> Option<Position> {
+    let limit = survey.mirrors.as_ref()?.validity.durable_limit?;
+    if survey.partial && survey.flushed() <= limit && may_cut(survey) { Some(limit) } else { None }
+}
+
+/// Returns the partial mirrors that show where the durable records end, in order.
+fn partial_mirrors(survey: &Survey) -> Vec<Arc<Mirror>> {
+    if !may_cut(survey) {
         return Vec::new();
     }
     let registry = survey.directories.registry();
@@ -199,11 +226,15 @@ fn promote(survey: &Survey, mirror: &Mirror) -> Result<()> {
 /// Creates the segment at `base`, where no record was durable yet. Returns true if it did.
 fn create_next(survey: &Survey, base: Position) -> Result<bool> {
     let directories = &survey.directories;
-    if survey.watermarks.as_ref().is_some_and(|saved| saved.has_failed_anywhere(base)) {
-        return Ok(false);
-    }
+    // A file in one of these would pass for the failed one.
+    let mut avoided = Vec::from_iter(directories.registry().directories.iter().map(|row| row.id));
+    avoided
+        .retain(|id| survey.watermarks.as_ref().is_some_and(|saved| saved.has_failed(*id, base)));
+    // A broker may have left an empty one.
+    let files = ok_unless_exhausted(directories.drives().files_of(base))?.unwrap_or_default();
+    avoided.extend(files.iter().map(|file| file.directory));
     directories.probe();
-    let created = directories.allocator().create_copy(base, PADDING_BYTES, &[]);
+    let created = directories.allocator().create_copy(base, PADDING_BYTES, &avoided);
     let Some(segment) = ok_unless_exhausted(created)? else { return Ok(false) };
     segment.file()?.sync()?;
     cut_missing(directories, base);

@@ -253,7 +253,7 @@ fn add_mirrors(survey: &mut Survey, start: Position) {
         found.validity.void_all(Position::new(flushed.get().saturating_sub(BROKER_SEGMENTS * len)));
     }
     let mut mirrors = found.valid(&survey.directories, flushed);
-    mirrors.retain(|mirror| start < mirror.file.end());
+    mirrors.retain(|mirror| !mirror.has_expired(start));
     let is_partial = registry.directories.iter().any(|row| row.is_missing());
     let mut usable = mirrors.clone();
     // A writer gives a partial mirror the name of its segment instead.
@@ -272,7 +272,7 @@ fn add_mirrors(survey: &mut Survey, start: Position) {
 pub(super) fn void_mirrors(survey: &Survey, end: Position) -> Result<()> {
     let Some(found) = &survey.mirrors else { return Ok(()) };
     let later = survey.snapshot.mirrors_in(&(end..Position::MAX_STORED));
-    if let Some(mirror) = later.iter().find(|mirror| survey.snapshot.is_standing_in(mirror)) {
+    if let Some(mirror) = later.iter().find(|mirror| survey.snapshot.depends_on(mirror)) {
         let text = "cannot truncate the log while a mirror stands in for its segment";
         return Err(Error::new(ErrorKind::Offline, text).at(mirror.file.path()));
     }

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::bridges::{bridged, finish_jobs};
-use spanlog::config::{Redundancy, Role};
+use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::MemDisk;
 use spanlog::{CursorOptions, ErrorKind, Message};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::machine::{DIRS, Machine};
+use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, forget_end, numbers, open, options, try_append,
 };
@@ -132,19 +132,4 @@ fn appends_continue_although_two_disks_die_under_one_segment() {
         machine.shut_down_all(&dead);
     }
     known_fault("second-dead-disk-stops-appends", store.append_durable(&message).is_ok());
-}
-
-#[test]
-fn a_store_with_mirrors_awaits_no_segment_without_a_durable_record() {
-    let machine = Machine::default();
-    let options = bare_options().directory(DIRS[0]).directory(DIRS[1]);
-    let store = machine.open(options.clone().redundancy(Redundancy::Mirror));
-    append(&store, 0..5);
-    store.flush().unwrap();
-    append(&store, 5..20);
-    let disk = Arc::new(FaultDisk::new(Arc::new(machine.mem.kill())));
-    let unmounted = Some(active_directory(&store));
-    disk.set_conditions(Conditions { unmounted, ..Conditions::default() });
-    let store = open(&disk, options).unwrap();
-    known_fault("unflushed-segment-awaits-its-disk", store.inspect().unwrap().offline.is_empty());
 }

@@ -1,15 +1,13 @@
 //! Twelve real file systems die one after the other under a fast writer, a reader and a consumer
 //! of jobs. Requires root; skipped otherwise.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::{DirectoryOptions, Redundancy};
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::OsDisk;
-use spanlog::report::Protection;
 use spanlog::{
     Cursor, CursorOptions, Message, Options, Queue, QueueOffset, QueueOptions, ReadLimits, Store,
 };
@@ -22,11 +20,11 @@ use super::disk_faults::{unshare_mounts, wait_until};
 /// The messages before and after each death. So many are written through the mapping.
 const ROUND: u64 = 4000;
 
-fn body(number: u64) -> Vec<u8> {
+pub(super) fn body(number: u64) -> Vec<u8> {
     number.to_be_bytes().repeat(32)
 }
 
-fn append_round(store: &Store, next: &mut u64) {
+pub(super) fn append_round(store: &Store, next: &mut u64) {
     for _ in 0..ROUND {
         let receipt = store.append(&Message::new("t", 0, &body(*next))).unwrap();
         assert_eq!(receipt.queue_offset.get(), *next);
@@ -46,7 +44,7 @@ fn finish_jobs(cursor: &Cursor, next: &mut u64, end: u64) {
     }
 }
 
-fn twelve_disks(top: &Path) -> Result<Vec<Mount>, String> {
+pub(super) fn twelve_disks(top: &Path) -> Result<Vec<Mount>, String> {
     unshare_mounts()?;
     let kinds = [Kind::XfsWithoutReflinks, Kind::Ext4, Kind::Xfs].into_iter().cycle();
     let mount = |(number, kind)| Mount::image(&top.join(format!("d{number}")), kind, 300 << 20);
@@ -128,108 +126,6 @@ fn the_active_disk_may_die_together_with_the_program() {
         let active = store.segments().unwrap().pop().unwrap().path;
         disks.iter().find(|disk| active.starts_with(disk.dir())).unwrap().shut_down().unwrap();
         disk.fail_from(1);
-    }
-}
-
-/// Every other disk dies together with the program.
-#[test]
-fn with_mirrors_every_disk_is_destroyed_and_replaced_in_turn() {
-    let top = tempfile::tempdir().unwrap();
-    let Some(mut disks) = mounted("twelve disks", twelve_disks(top.path())) else { return };
-    let options = Options::new().segment_size(1 << 20).redundancy(Redundancy::Mirror).move_rate(0);
-    let options = disks.iter().map(|disk| disk.dir().join("log")).fold(options, Options::directory);
-    let root = top.path().join("root");
-    Store::open(&root, options).unwrap().close().unwrap();
-    let open = || {
-        let disk = Arc::new(FaultDisk::new(Arc::new(OsDisk::default())));
-        let options = Options::new().background(false);
-        (Store::open_on(disk.clone(), fixed_clock(), &root, options).unwrap(), disk)
-    };
-    let ordered = || CursorOptions::new().ordered(true);
-    let (mut store, mut calls) = open();
-    let mut appended = 0;
-    let mut finished = 0;
-    for number in 0..disks.len() {
-        append_round(&store, &mut appended);
-        store.set_state("appended", Some(&appended.to_be_bytes())).unwrap();
-        store.flush().unwrap();
-        assert_eq!(store.inspect().unwrap().redundancy.protection, Protection::Protected);
-        // The active disk, unless that is a new one.
-        let active = store.segments().unwrap().pop().unwrap().path;
-        let old = &disks[..disks.len() - number];
-        let dead =
-            disks.remove(old.iter().position(|one| active.starts_with(one.dir())).unwrap_or(0));
-        dead.shut_down().unwrap();
-        if number % 2 == 1 {
-            calls.fail_from(1);
-            drop(store);
-            (store, calls) = open();
-        }
-        assert_eq!(store.state("appended").unwrap().unwrap(), appended.to_be_bytes());
-        append_round(&store, &mut appended);
-        let cursor = store.cursor("t", "workers", ordered()).unwrap();
-        while finished < appended {
-            let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
-            assert!(!delivery.is_empty(), "job {finished} is missing");
-            for job in delivery.iter() {
-                assert_eq!(*job.decode_verified().unwrap().body().unwrap(), body(finished));
-                cursor.ack(job.lease()).unwrap();
-                finished += 1;
-            }
-        }
-        cursor.close().unwrap();
-
-        let new = Mount::image(&top.path().join(format!("new{number}")), Kind::Ext4, 100 << 20);
-        disks.push(new.unwrap());
-        store.add_directory(&DirectoryOptions::new(disks[11].dir().join("log"))).unwrap();
-        store.remove_directory(dead.dir().join("log")).unwrap();
-        store.rebalance().unwrap();
-        assert_eq!(store.losses().unwrap(), []);
-    }
-    let mut next = 0;
-    while next < appended {
-        for stored in &store.read("t", 0, QueueOffset::new(next), ReadLimits::new()).unwrap() {
-            assert_eq!(*stored.decode_verified().unwrap().body().unwrap(), body(next));
-            next += 1;
-        }
-    }
-    store.close().unwrap();
-}
-
-#[test]
-fn partitions_and_subvolumes_of_one_disk_do_not_mirror_each_other() {
-    let top = tempfile::tempdir().unwrap();
-    let mount = || {
-        unshare_mounts()?;
-        let partitions = Mount::partitions(&top.path().join("split"), 64 << 20)?;
-        Ok((partitions, Mount::image(&top.path().join("btrfs"), Kind::Btrfs, 256 << 20)?))
-    };
-    let Some((partitions, btrfs)) = mounted("partitions", mount()) else { return };
-    let disks = [
-        partitions.each_ref().map(|one| one.dir().join("log")),
-        ["a", "b"].map(|name| btrfs.subvolume(name).unwrap().join("log")),
-    ];
-    let options = Options::new().segment_size(1 << 20).redundancy(Redundancy::Mirror);
-    for (number, dirs) in disks.iter().enumerate() {
-        let dirs = dirs.iter().map(|dir| dir.with_file_name("alone"));
-        let options = dirs.fold(options.clone(), Options::directory);
-        let error = Store::open(top.path().join(format!("root{number}")), options).unwrap_err();
-        assert!(error.to_string().contains("two disks"), "{error}");
-    }
-    let options = disks.as_flattened().iter().fold(options, Options::directory);
-    let store = Store::open(top.path().join("root"), options).unwrap();
-    let mut appended = 0;
-    for _ in 0..8 {
-        append_round(&store, &mut appended);
-    }
-    store.flush().unwrap();
-    for segment in store.segments().unwrap() {
-        let other = &disks[usize::from(!segment.path.starts_with(btrfs.dir()))];
-        let has_mirror = |dir: &PathBuf| {
-            let path = dir.with_extension("mirror").join(segment.path.file_name().unwrap());
-            ["mirror", "part"].iter().any(|kind| path.with_extension(kind).exists())
-        };
-        assert!(other.iter().any(has_mirror), "{segment:?}");
     }
 }
 

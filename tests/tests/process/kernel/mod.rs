@@ -4,6 +4,7 @@ mod disk_faults;
 mod dying_disks;
 mod full_root;
 mod healing;
+mod redundancy;
 mod reserve;
 #[cfg(target_env = "gnu")]
 mod soak;

@@ -44,9 +44,9 @@ impl Capacity {
         self.next_pressure(options) == Pressure::Refuse
     }
 
-    /// Returns true if the store stays below `force` with another segment.
-    pub(crate) fn has_room(self, options: &Options) -> bool {
-        let after = Self { used_bytes: self.used_bytes + self.segment_len, ..self };
+    /// Returns true if the store stays below `force` with so many more `segments`.
+    pub(crate) fn has_room(self, options: &Options, segments: u64) -> bool {
+        let after = Self { used_bytes: self.used_bytes + segments * self.segment_len, ..self };
         after.next_pressure(options) < Pressure::Force
     }
 

@@ -95,6 +95,7 @@ impl Round<'_> {
     /// * Segments that end at or before [`Round::trim`] or [`Round::expired_end`] are deleted at
     ///   any age.
     /// * Segments kept by a [`Holder`] are never deleted, even if disks are full.
+    /// * Segments that share a parity are deleted together, when the last one of them is.
     /// * A follower ignores ages. It deletes the segments before [`Round::leader_start`], and while
     ///   [`Evaluation::force`] is set, those before [`Round::trim`]. The former leave its log even
     ///   in a read-only directory, where their files stay: it may be unable to continue otherwise.
@@ -119,15 +120,21 @@ impl Round<'_> {
         let mut forced = 0;
         let mut decisions: Vec<SegmentDecision> = Vec::with_capacity(segments.len());
         let dates = dates(segments, self.now_ms, self.jump, self.options);
-        for (segment, stored_ms) in segments.iter().zip(dates.times_ms) {
-            later_bytes -= self.filled_bytes(segment);
-            let reason = if decisions.len() + 1 == segments.len() {
+        while decisions.len() < segments.len() {
+            let rest = &segments[decisions.len()..];
+            // A follower has to be able to begin exactly where its leader does.
+            let splits_groups = self.manual && self.leader_start.is_some();
+            let members = if splits_groups { &rest[..1] } else { first_group(rest) };
+            let segment = &members[members.len() - 1];
+            let stored_ms = dates.times_ms[decisions.len() + members.len() - 1];
+            later_bytes -= members.iter().map(|one| self.filled_bytes(one)).sum::<u64>();
+            let reason = if members.len() == rest.len() {
                 Reason::KeptLast
             } else if decisions.last().is_some_and(|earlier| !earlier.deletes) {
                 Reason::KeptNotOldest
             } else if let Some(leader_start) = self.leader_start {
                 self.decide_by_leader(segment, leader_start, stored_ms, forced)
-            } else if self.is_read_only(segment) {
+            } else if members.iter().any(|member| self.is_read_only(member)) {
                 Reason::KeptReadOnly
             } else {
                 let reason = if segment.base + segment.len <= self.trim {
@@ -142,12 +149,18 @@ impl Round<'_> {
                     _ => reason,
                 }
             };
-            if reason.deletes() {
-                self.count_as_free(segment);
-                self.count_indexes_as_free(segments.len() - 1 - decisions.len());
-            }
             forced += u32::from(matches!(reason, Reason::Forced { .. }));
-            decisions.push(SegmentDecision::new(segment, reason));
+            for member in members {
+                let mut decision = SegmentDecision::new(member, reason.clone());
+                if reason.deletes() {
+                    self.count_as_free(member);
+                    self.count_indexes_as_free(segments.len() - 1 - decisions.len());
+                }
+                if members.len() > 1 {
+                    decision.group_end = segment.base + segment.len;
+                }
+                decisions.push(decision);
+            }
         }
         let delete_count = decisions.iter().take_while(|decision| decision.deletes).count();
         assert!(
@@ -285,6 +298,17 @@ impl Round<'_> {
             row.usage = row.usage.map(|usage| usage.freed(segment.allocated));
         }
     }
+}
+
+/// Returns the first of the `segments`, and all that cannot stay protected without it.
+fn first_group(segments: &[SegmentInfo]) -> &[SegmentInfo] {
+    let mut end = segments[0].group_end;
+    let mut len = 1;
+    while let Some(next) = segments.get(len).filter(|next| next.base < end) {
+        end = end.max(next.group_end);
+        len += 1;
+    }
+    &segments[..len]
 }
 
 #[cfg(test)]

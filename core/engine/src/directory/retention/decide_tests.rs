@@ -21,6 +21,7 @@ fn aged(hours: &[i64]) -> Vec<SegmentInfo> {
         allocated: LEN,
         directory: 0,
         mirror: None,
+        group_end: Position::ZERO,
         last_store_ms: Some(NOW_MS - hours * HOUR_MS),
         held: false,
     };

@@ -33,7 +33,7 @@ pub use decide::{Holder, Round};
 pub use directory::Directory;
 pub use evaluate::{Evaluation, describe_early_force, evaluate, probe_delay_ms};
 pub use moves::Move;
-pub(crate) use moves::MovePlanner;
+pub(crate) use moves::{MovePlanner, Neighbor};
 pub(crate) use placement::order;
 pub(crate) use placement::spread;
 pub use plan::{CleanPlan, Reason, SegmentDecision, SegmentInfo};

@@ -30,6 +30,15 @@ pub struct Move {
     pub to: PathBuf,
 }
 
+/// A file that protects a segment, and so has to be on another disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Neighbor {
+    /// Its base, if it is another segment, which may move too.
+    pub(crate) member: Option<Position>,
+    /// Its [`Directory::disk`].
+    pub(crate) disk: u64,
+}
+
 /// Plans moves. It tracks the space that the planned ones take and free.
 #[derive(Debug)]
 pub(crate) struct MovePlanner {
@@ -40,8 +49,8 @@ pub(crate) struct MovePlanner {
     bytes: BTreeMap<Position, u64>,
     /// The number of segments in each directory after the moves.
     counts: Vec<usize>,
-    /// The disk of the mirror of each segment that has one, by its base.
-    mirrors: BTreeMap<Position, u64>,
+    /// The neighbors of each segment that has any after the moves, by its base.
+    neighbors: BTreeMap<Position, Vec<Neighbor>>,
     segment_len: u64,
     moves: Vec<Move>,
 }
@@ -63,13 +72,19 @@ impl MovePlanner {
             }
         }
         let counts = bases.iter().map(Vec::len).collect();
-        let mirrors = BTreeMap::new();
-        Self { directories, bases, bytes, counts, mirrors, segment_len, moves: Vec::new() }
+        let neighbors = BTreeMap::new();
+        Self { directories, bases, bytes, counts, neighbors, segment_len, moves: Vec::new() }
     }
 
-    /// Keeps each segment off the disk that `mirrors` has for its base.
-    pub(crate) fn apart_from(self, mirrors: BTreeMap<Position, u64>) -> Self {
-        Self { mirrors, ..self }
+    /// Keeps each segment off the disks of the `neighbors` of its base.
+    pub(crate) fn apart_from(self, neighbors: BTreeMap<Position, Vec<Neighbor>>) -> Self {
+        Self { neighbors, ..self }
+    }
+
+    /// Returns true if the segment at `base` has no neighbor on the disk of the directory at `at`.
+    fn is_apart(&self, at: usize, base: Position) -> bool {
+        let disk = self.directories[at].disk();
+        self.neighbors.get(&base).is_none_or(|all| all.iter().all(|one| one.disk != disk))
     }
 
     /// Returns the moves that take all segments out of their directories, newest first, as far as
@@ -93,8 +108,7 @@ impl MovePlanner {
 
     /// Returns true if the directory at `at` can take the segment at `base`.
     fn may_take(&self, at: usize, base: Position) -> bool {
-        let directory = &self.directories[at];
-        directory.has_room(self.bytes[&base]) && self.mirrors.get(&base) != Some(&directory.disk())
+        self.directories[at].has_room(self.bytes[&base]) && self.is_apart(at, base)
     }
 
     /// Returns the moves that the roles of the directories demand, as far as there is room:
@@ -117,7 +131,7 @@ impl MovePlanner {
         for (base, from) in self.segments_in(Role::ReadWrite) {
             let Some(to) = self.emptiest(Role::Cold, base) else {
                 // Its mirror may be on the only cold disk.
-                if self.mirrors.contains_key(&base) {
+                if self.neighbors.contains_key(&base) {
                     continue;
                 }
                 break;
@@ -162,11 +176,10 @@ impl MovePlanner {
         })
     }
 
-    /// Returns the index of the last segment of one directory whose mirror is not on the other's
+    /// Returns the index of the last segment of one directory that has no neighbor on the other's
     /// disk.
     fn next_to_move(&self, from: usize, to: usize) -> Option<usize> {
-        let disk = self.directories[to].disk();
-        self.bases[from].iter().rposition(|base| self.mirrors.get(base) != Some(&disk))
+        self.bases[from].iter().rposition(|base| self.is_apart(to, *base))
     }
 
     fn improves_balance(&self, from: usize, to: usize) -> bool {
@@ -231,6 +244,13 @@ impl MovePlanner {
             }
             if source.shares_disk(directory) {
                 directory.usage = directory.usage.map(|usage| usage.freed(len_bytes));
+            }
+        }
+        let neighbors = self.neighbors.get(&base).cloned().unwrap_or_default();
+        for member in neighbors.iter().filter_map(|neighbor| neighbor.member) {
+            let theirs = self.neighbors.get_mut(&member).into_iter().flatten();
+            for moved in theirs.filter(|neighbor| neighbor.member == Some(base)) {
+                moved.disk = target.disk();
             }
         }
         self.counts[from] -= 1;

@@ -18,8 +18,10 @@ pub struct SegmentInfo {
     pub allocated: u64,
     /// Index of its directory in [`Round::directories`](super::Round::directories).
     pub directory: usize,
-    /// That of the directory of its mirror, if it has one.
+    /// That of the directory of its mirror, or of the parity of a group that begins with it.
     pub mirror: Option<usize>,
+    /// The end of the segments with which it shares a parity, or 0. They are deleted together.
+    pub group_end: Position,
     /// Time at which its last record was stored, in milliseconds since 1970, or `None` if it cannot
     /// be read. The file's modification time is never used.
     pub last_store_ms: Option<i64>,
@@ -269,6 +271,9 @@ pub struct SegmentDecision {
     pub reason: Reason,
     /// The reason, for people.
     pub text: String,
+    /// The end of the segments that are deleted together with it, or 0.
+    #[serde(skip)]
+    pub(crate) group_end: Position,
 }
 
 impl SegmentDecision {
@@ -282,6 +287,7 @@ impl SegmentDecision {
             deletes: reason.deletes(),
             text: reason.to_string(),
             reason,
+            group_end: Position::ZERO,
         }
     }
 

@@ -14,7 +14,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Next, ROUND_INTERVAL, Step};
 use crate::engine::bridges::try_close_bridges;
 use crate::engine::damage::{retry_unindexed, review_briefly, save_damage};
-use crate::engine::stand_ins::use_stand_ins;
+use crate::engine::stand_ins::{use_stand_ins, uses_mirrors};
 use crate::error::{Error, ErrorKind};
 use crate::files::{
     ACKNOWLEDGED, BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir,
@@ -36,6 +36,9 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
         }
         engine.log.evacuate_last();
         use_stand_ins(&engine);
+        if uses_mirrors(&engine) {
+            engine.complete_segments();
+        }
         if let Err(error) = end_incomplete_segment(&engine.log) {
             log::debug!("cannot end a segment without its first records yet: {error}");
         }

@@ -20,6 +20,7 @@ struct Parts {
     /// What the files of some of them lack, in order. There is one for each disk that has died.
     prefixes: Vec<Prefix>,
     /// The valid mirrors, ordered by their bases. A segment may have several, and so may a gap.
+    /// Those that are computed come last, because they are slower.
     mirrors: Arc<Vec<Arc<Mirror>>>,
 }
 
@@ -93,6 +94,21 @@ impl SegmentList {
         self.mirrors_in(&(position..position + 1))
     }
 
+    /// Returns `mirror`, and the others that its parity yields.
+    pub(crate) fn mirrors_like(&self, mirror: &Mirror) -> impl Iterator<Item = &Arc<Mirror>> {
+        self.mirrors_in(&mirror.span).iter().filter(|other| other.shares_file(mirror))
+    }
+
+    /// Returns the number of the segments in the span of `mirror` that are not listed.
+    pub(crate) fn missing_members(&self, mirror: &Mirror) -> usize {
+        mirror.members() - self.overlapping(mirror.span.clone()).len()
+    }
+
+    /// Returns true if the log reads `mirror`, or another one that its parity yields.
+    pub(crate) fn depends_on(&self, mirror: &Mirror) -> bool {
+        self.mirrors_like(mirror).any(|one| self.is_standing_in(one))
+    }
+
     /// Returns true if the directory with this id has a mirror.
     pub(crate) fn has_mirror_in(&self, directory: u64) -> bool {
         self.mirrors().iter().any(|mirror| mirror.file.directory() == directory)
@@ -104,16 +120,23 @@ impl SegmentList {
         self.find(mirror.file.base()).is_some_and(|segment| segment.path() == mirror.file.path())
     }
 
-    /// Returns the space of the mirrors that do not stand in, in bytes.
+    /// Returns true if the file of `mirror` takes space beside that of the segments: it is a
+    /// parity, or does not stand in.
+    #[must_use]
+    pub fn is_extra(&self, mirror: &Mirror) -> bool {
+        mirror.is_computed() || !self.is_standing_in(mirror)
+    }
+
+    /// Returns the space of those files, in bytes.
     pub(crate) fn mirror_bytes(&self) -> u64 {
-        let second = self.mirrors().iter().filter(|mirror| !self.is_standing_in(mirror));
-        second.map(|mirror| mirror.file.allocated_bytes()).sum()
+        let second = self.mirrors().iter().filter(|mirror| self.is_extra(mirror));
+        second.map(|mirror| mirror.allocated_bytes()).sum()
     }
 
     pub(crate) fn add_mirrors(&mut self, added: impl IntoIterator<Item = Arc<Mirror>>) {
         let mirrors = Arc::make_mut(&mut self.parts_mut().mirrors);
         mirrors.extend(added);
-        mirrors.sort_by_key(|mirror| mirror.file.base());
+        mirrors.sort_by_key(|mirror| (mirror.file.base(), mirror.is_computed()));
     }
 
     /// Removes and returns the mirrors that are selected.

@@ -1,48 +1,15 @@
 //! The mirror of a segment: a second file with its bytes, on another disk (decision 138).
 
-use std::path::{Path, PathBuf};
+use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::base::offsets::Position;
-use crate::files::segment::name::{parse_segment_name, segment_name};
+use crate::files::segment::name::{MirrorKind, stored_path};
+use crate::files::segment::parity::{ParityShape, group_of};
 use crate::files::segment::{RecordBuffer, Segment};
 use crate::record::Content;
-
-/// How much of its segment a mirror has. The extension of its name says so.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MirrorKind {
-    /// All durable bytes of a segment after which nothing is durable.
-    Partial,
-    /// The whole segment.
-    Complete,
-}
-
-impl MirrorKind {
-    fn extension(self) -> &'static str {
-        match self {
-            Self::Partial => "part",
-            Self::Complete => "mirror",
-        }
-    }
-
-    /// Returns the kind of the file at `path`, if it is a mirror.
-    pub(crate) fn of(path: &Path) -> Option<Self> {
-        let extension = path.extension()?;
-        [Self::Partial, Self::Complete].into_iter().find(|kind| extension == kind.extension())
-    }
-
-    /// Returns the path of such a mirror of the segment at `base`.
-    pub(crate) fn path(self, folder: &Path, base: Position) -> PathBuf {
-        folder.join(segment_name(base)).with_extension(self.extension())
-    }
-}
-
-/// Returns the base in the name of a mirror.
-pub(crate) fn parse_mirror_name(name: &str) -> Option<Position> {
-    MirrorKind::of(Path::new(name))?;
-    parse_segment_name(name.rsplit_once('.')?.0)
-}
 
 /// Returns true if `segment` is the file of a mirror. In a log, that *stands in* for a file that is
 /// missing.
@@ -56,6 +23,9 @@ pub fn is_mirror(segment: &Segment) -> bool {
 pub struct Mirror {
     /// Its file, for reading.
     pub file: Arc<Segment>,
+    /// The positions on which it depends: those of its segment, or of the group of its parity.
+    pub(crate) span: Range<Position>,
+    kind: MirrorKind,
     end: AtomicU64,
     is_flawed: AtomicBool,
     was_asked_in_vain: AtomicBool,
@@ -65,12 +35,63 @@ impl Mirror {
     /// Creates a mirror whose `file` has the bytes before `end`.
     pub(crate) fn new(file: Arc<Segment>, end: Position) -> Arc<Self> {
         let end = AtomicU64::new(end.clamp(file.base(), file.end()).get());
+        let span = group_of(file.path()).unwrap_or(file.base()..file.end());
+        let kind = MirrorKind::of(file.path()).expect("the name says what the mirror has");
         let is_flawed = AtomicBool::new(false);
-        Arc::new(Self { file, end, is_flawed, was_asked_in_vain: AtomicBool::new(false) })
+        let was_asked_in_vain = AtomicBool::new(false);
+        Arc::new(Self { file, span, kind, end, is_flawed, was_asked_in_vain })
     }
 
     pub(crate) fn is_complete(&self) -> bool {
-        MirrorKind::of(self.file.path()) == Some(MirrorKind::Complete)
+        self.kind != MirrorKind::Partial
+    }
+
+    /// Returns true if a parity yields it.
+    #[must_use]
+    pub fn is_computed(&self) -> bool {
+        self.kind == MirrorKind::Computed
+    }
+
+    /// Returns true unless a parity yields it, and also the mirror of an earlier segment. So this
+    /// selects one mirror for each file.
+    #[must_use]
+    pub fn is_first(&self) -> bool {
+        self.span.start == self.file.base()
+    }
+
+    /// Returns the number of segments in its span.
+    pub(crate) fn members(&self) -> usize {
+        ((self.span.end - self.span.start) / self.file.len_bytes()) as usize
+    }
+
+    /// Returns true if a log that begins at `start` has no use for it. A parity needs all members.
+    pub(crate) fn has_expired(&self, start: Position) -> bool {
+        self.span.start + self.file.len_bytes() <= start
+    }
+
+    /// Returns the path of the file that has it, or that yields it.
+    pub(crate) fn stored_path(&self) -> &Path {
+        stored_path(self.file.path())
+    }
+
+    /// Returns true if it is `other`, or if one parity yields both.
+    pub(crate) fn shares_file(&self, other: &Self) -> bool {
+        std::ptr::eq(self, other)
+            || self.is_computed()
+                && self.span == other.span
+                && self.stored_path() == other.stored_path()
+    }
+
+    /// Returns the space that it takes, in bytes. The first one of a group counts the parity.
+    pub(crate) fn allocated_bytes(&self) -> u64 {
+        let bytes = self.file.allocated_bytes();
+        match self.kind {
+            MirrorKind::Computed if self.is_first() => {
+                ParityShape::new(&self.span, self.file.len_bytes(), bytes).file_len()
+            }
+            MirrorKind::Computed => 0,
+            MirrorKind::Partial | MirrorKind::Complete => bytes,
+        }
     }
 
     /// Returns the position after the bytes that it has durably.

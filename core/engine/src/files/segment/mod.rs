@@ -1,6 +1,7 @@
 //! Segments, the files of a log.
 
 pub mod name;
+pub(crate) mod parity;
 
 mod growth;
 mod list;
@@ -20,7 +21,7 @@ pub use mirror::{Mirror, is_mirror};
 pub use segment::{Budget, Segment, SegmentLocation};
 
 pub(crate) use growth::{MAPPED_BYTES, increment_end};
-pub(crate) use mirror::{MirrorKind, parse_mirror_name};
+pub(crate) use name::{MirrorKind, parse_mirror_name};
 pub use prefix::is_filler;
 pub(crate) use prefix::{FILLER_TOPIC, MARKER_BYTES, Prefix, PrefixState, SHORT_FILLER_TOPIC};
 pub(crate) use record_buffer::{RecordBuffer, SHORT_RECORD_BYTES};

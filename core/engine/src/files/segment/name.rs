@@ -73,6 +73,53 @@ pub(crate) fn parse_saved_name(name: &str) -> Option<Position> {
     }
 }
 
+/// How much of its segment a mirror has. The extension of its name says so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MirrorKind {
+    /// All durable bytes of a segment after which nothing is durable.
+    Partial,
+    /// The whole segment.
+    Complete,
+    /// Likewise, but it is computed from a parity and has no file of its own.
+    Computed,
+}
+
+impl MirrorKind {
+    fn extension(self) -> &'static str {
+        match self {
+            Self::Partial => "part",
+            Self::Complete => "mirror",
+            Self::Computed => "member",
+        }
+    }
+
+    /// Returns the kind of the file at `path`, if it is a mirror.
+    pub(crate) fn of(path: &Path) -> Option<Self> {
+        let extension = path.extension()?;
+        let kinds = [Self::Partial, Self::Complete, Self::Computed];
+        kinds.into_iter().find(|kind| extension == kind.extension())
+    }
+
+    /// Returns the path of such a mirror of the segment at `base`.
+    pub(crate) fn path(self, folder: &Path, base: Position) -> PathBuf {
+        folder.join(segment_name(base)).with_extension(self.extension())
+    }
+}
+
+/// Returns the base in the name of a mirror.
+pub(crate) fn parse_mirror_name(name: &str) -> Option<Position> {
+    MirrorKind::of(Path::new(name)).filter(|kind| *kind != MirrorKind::Computed)?;
+    parse_segment_name(name.rsplit_once('.')?.0)
+}
+
+/// Returns the path of the parity for a mirror that one yields, and otherwise `path`.
+pub(crate) fn stored_path(path: &Path) -> &Path {
+    match path.parent() {
+        Some(parity) if MirrorKind::of(path) == Some(MirrorKind::Computed) => parity,
+        _ => path,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,6 +12,7 @@ use crate::base::sync::Mutex;
 use crate::disk::{Access, Disk, Entry, File, Map, Presence, is_not_found, vanished};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
+use crate::files::segment::name::stored_path;
 
 /// One file of a log. It is opened and mapped on first use and unmapped when the budget requires
 /// it. A caller that holds the mapping can access the bytes even after the file was removed.
@@ -54,11 +55,11 @@ pub struct Segment {
     moved_to: OnceLock<Arc<Self>>,
     /// True if that segment lacks a prefix, of which the readers of this one do not know.
     is_copied_in_part: AtomicBool,
-    /// Set if another process may move the file.
+    /// Set if another process may move the file, or if it is computed.
     finder: Option<Box<dyn FindMoved>>,
 }
 
-/// Finds the files of segments that another process has moved.
+/// Supplies the files of segments that are not at their paths.
 pub(crate) trait FindMoved: Send + Sync {
     /// Opens the current file of the segment at `base` for reading, if there is one.
     fn open(&self, base: Position) -> Result<Option<Arc<dyn File>>>;
@@ -216,7 +217,7 @@ impl Segment {
 
     /// Returns true if there is a file at the segment's path.
     pub(crate) fn exists(&self) -> Result<bool> {
-        Ok(self.disk.stat(&self.path)?.is_some())
+        Ok(self.disk.stat(stored_path(&self.path))?.is_some())
     }
 
     /// Returns the reason why the path no longer leads to a file, if it does not.
@@ -440,6 +441,15 @@ impl Segment {
     }
 
     fn open_file(&self, access: Access) -> Result<Arc<dyn File>> {
+        if stored_path(&self.path) != self.path
+            && let Some(finder) = &self.finder
+            && let Some(file) = finder.open(self.base).transpose()
+        {
+            return match (file, self.copy()?) {
+                (Err(_), Some(copy)) => copy.open_file(access),
+                (file, _) => file.map_err(|error| self.explain_failed_open(error)),
+            };
+        }
         let opened = match self.disk.open(&self.path, access) {
             Ok(file) => Ok(file),
             Err(error) => match self.open_moved(access) {
@@ -465,7 +475,7 @@ impl Segment {
 
     fn explain_failed_open(&self, error: Error) -> Error {
         let range = self.base.get()..self.end().get();
-        let is_missing = match self.disk.stat(&self.path) {
+        let is_missing = match self.disk.stat(stored_path(&self.path)) {
             Err(offline) if offline.kind() == ErrorKind::Offline => {
                 return offline.with_range(range);
             }

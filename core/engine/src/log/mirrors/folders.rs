@@ -1,6 +1,7 @@
 //! Makes the folders of the mirrors agree with the log: when it is opened, and when a directory is
 //! added or returns.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -10,9 +11,11 @@ use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
 use crate::directory::{
     FoundMirrors, MirrorFolder, has_shape, keep_old_mirror, remove_mirrors, remove_unnamed_files,
+    span_of,
 };
 use crate::disk::Access;
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::name::stored_path;
 use crate::files::segment::{Mirror, MirrorKind, SegmentLocation};
 use crate::log::prefix::end_of_records;
 use crate::log::{Log, LogState};
@@ -26,6 +29,8 @@ pub(crate) fn open_mirrors(log: &Log, found: FoundMirrors, flushed: Position) {
     // The opening may have voided some.
     guard.state.is_unsaved = !guard.state.validity.ends.is_empty();
     let end = log.appended();
+    let limit = guard.state.validity.durable_limit.unwrap_or(end);
+    log.mirrors.inherited_end.get_or_init(|| end.min(limit));
     let knows_end = !log.status.is(LogState::EndMissing);
     let durable = flushed.min(end);
     for id in guard.state.validity.ends.clone().into_keys() {
@@ -39,7 +44,7 @@ pub(crate) fn open_mirrors(log: &Log, found: FoundMirrors, flushed: Position) {
         let has_segment = snapshot.find(file.base()).is_some();
         let reaches_end = end < file.end() && knows_end && !snapshot.is_standing_in(mirror);
         let is_past_end = mirror.is_complete() || end < file.base() || !has_segment;
-        if reaches_end && file.covers(end) && mirror.has_record_at(end) {
+        if reaches_end && !mirror.is_computed() && file.covers(end) && mirror.has_record_at(end) {
             // Recovery could not put that record into the segment.
             guard.set_aside(mirror);
         } else if reaches_end && is_past_end {
@@ -140,16 +145,17 @@ fn review(log: &Log, row: &Directory, valid_end: Position, is_on: bool) -> Resul
     })?;
     let mut path = folder.as_ref().map(|folder| folder.path.clone());
     let mut valid = Vec::new();
-    for found in folder.into_iter().flat_map(|folder| folder.files) {
+    for found in folder.into_iter().flat_map(|folder| folder.mirrors(log.directories.segment_len()))
+    {
         let snapshot = log.snapshot();
         let known = snapshot.mirrors_at(found.base);
         if known.iter().any(|mirror| mirror.file.path() == found.path) {
             continue;
         }
-        let end = found.base + found.len;
-        if MirrorKind::of(&found.path) == Some(MirrorKind::Complete)
+        let Range { start, end } = span_of(&found);
+        if MirrorKind::of(&found.path) != Some(MirrorKind::Partial)
             && has_shape(&found, log.directories.segment_len())
-            && log.start() <= found.base
+            && log.start() <= start
             && end <= valid_end.min(log.appended())
         {
             valid.push(Mirror::new(log.directories.segment(found), end));
@@ -169,16 +175,16 @@ fn review(log: &Log, row: &Directory, valid_end: Position, is_on: bool) -> Resul
 fn remove_void(log: &Log, found: &SegmentLocation) -> Result<()> {
     let drives = log.directories.drives();
     let snapshot = log.snapshot();
-    let used = snapshot.file_at(found.base).map(|(segment, _)| segment);
-    if used.is_some_and(|segment| segment.path() == found.path) {
+    let path = stored_path(&found.path);
+    if snapshot.overlapping(span_of(found)).iter().any(|used| stored_path(used.path()) == path) {
         let text = "the log reads a mirror that may be outdated";
         return Err(Error::new(ErrorKind::Offline, text).at(&found.path));
     }
     // The healer compares its records with the indexes.
-    if lacks_records(log, found.base) {
+    if path == found.path && lacks_records(log, found.base) {
         return keep_old_mirror(drives, found);
     }
-    drives.remove_path(found.directory, &found.path)
+    drives.remove_path(found.directory, path)
 }
 
 fn add(

@@ -1,6 +1,6 @@
-//! [`MirrorGuard`], the holder of the lock of the mirrors. It alone removes them and voids them.
+//! [`MirrorGuard`], the holder of the lock of the mirrors. It alone voids them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -10,8 +10,9 @@ use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
 use crate::directory::{MirrorValidity, keep_old_mirror};
 use crate::error::Result;
-use crate::files::segment::Mirror;
-use crate::log::Log;
+use crate::files::segment::{Mirror, is_mirror};
+use crate::log::{Log, LogState};
+use crate::options::Redundancy;
 
 /// The exclusive right to change the mirrors of a log.
 #[derive(Debug)]
@@ -65,25 +66,25 @@ impl<'a> MirrorGuard<'a> {
             self.discard(mirror);
             return self.save();
         }
-        self.log.directories.drives().remove_path(mirror.file.directory(), mirror.file.path())?;
+        self.log.directories.drives().remove_path(mirror.file.directory(), mirror.stored_path())?;
         self.forget(mirror);
         Ok(())
     }
 
-    /// Takes a mirror off the list, and leaves its file alone.
+    /// Takes a mirror off the list, with all others of its parity, and leaves its file alone.
     pub(crate) fn forget(&mut self, mirror: &Arc<Mirror>) {
-        self.log.segments.write().remove_mirrors(|other| Arc::ptr_eq(other, mirror));
+        self.log.segments.write().remove_mirrors(|other| other.shares_file(mirror));
         self.close_where(|open| open.named.as_ref().is_some_and(|one| Arc::ptr_eq(one, mirror)));
     }
 
     /// Removes a mirror that must not be used again, or else voids it. That has to be saved.
     pub(super) fn discard(&mut self, mirror: &Arc<Mirror>) {
         let file = &mirror.file;
-        if lacks_records(self.log, file.base()) {
+        if !mirror.is_computed() && lacks_records(self.log, file.base()) {
             return self.set_aside(mirror);
         }
         self.forget(mirror);
-        self.remove_or_void(file.directory(), file.path(), file.base());
+        self.remove_or_void(file.directory(), mirror.stored_path(), file.base());
     }
 
     /// Like [`MirrorGuard::discard`], for a mirror that may have the only copy of some records.
@@ -108,10 +109,7 @@ impl<'a> MirrorGuard<'a> {
     pub(super) fn void(&mut self, id: u64, start: Position) {
         self.state.is_unsaved |= self.state.validity.void(id, start);
         self.unlist(id);
-        let is_void = |mirror: &Arc<Mirror>| {
-            let file = &mirror.file;
-            file.directory() == id && start < file.end()
-        };
+        let is_void = |one: &Arc<Mirror>| one.file.directory() == id && start < one.span.end;
         self.log.segments.write().remove_mirrors(is_void);
         self.close_where(|open| open.directory == id && start < open.range.end);
     }
@@ -131,6 +129,39 @@ impl<'a> MirrorGuard<'a> {
             self.write_validity()?;
         }
         Ok(())
+    }
+
+    /// Like [`MirrorGuard::save`], before the records up to `end` count as durable. With the
+    /// option, their first flush in each segment also saves [`MirrorValidity::durable_limit`].
+    ///
+    /// # Errors
+    /// If no disk takes the record.
+    pub(super) fn save_before_flush(&mut self, end: Position) -> Result<()> {
+        let directories = &self.log.directories;
+        let end = end.max(self.log.mirrors.inherited_end.get().copied().unwrap_or(end));
+        let limit = match directories.policy().redundancy {
+            // The missing directory may have later durable records.
+            _ if self.log.status.is(LogState::EndMissing) => self.state.validity.durable_limit,
+            Redundancy::None => None,
+            _ => Some(Position::new(end.get().next_multiple_of(directories.segment_len()))),
+        };
+        if self.state.validity.durable_limit != limit {
+            self.state.validity.durable_limit = limit;
+            // The other disks need not wake up, unless the root fails.
+            self.state.is_root_outdated = true;
+            self.update_root();
+            self.state.is_unsaved |= self.state.is_root_outdated;
+        }
+        self.save()
+    }
+
+    /// Tries to give the root the latest limit, if it lacks that.
+    pub(super) fn update_root(&mut self) {
+        let state = &mut *self.state;
+        if state.is_root_outdated {
+            let outcome = state.validity.save(&self.log.directories, &BTreeMap::new());
+            state.is_root_outdated = outcome.is_err();
+        }
     }
 
     /// Returns the ids of the directories that have the record now.
@@ -162,7 +193,13 @@ pub(crate) fn discard_mirrors(log: &Log, positions: &Range<Position>) -> Result<
     let overlaps =
         |range: Range<Position>| range.start < positions.end && positions.start < range.end;
     for mirror in snapshot.mirrors() {
-        if overlaps(mirror.file.base()..mirror.file.end()) && !snapshot.is_standing_in(mirror) {
+        if !overlaps(mirror.file.base()..mirror.file.end()) || snapshot.is_standing_in(mirror) {
+            continue;
+        }
+        if positions.end <= mirror.span.end && is_needed_by_others(log, mirror) {
+            // The other members keep all blocks but those that have changed, until it is replaced.
+            snapshot.mirrors_like(mirror).for_each(|one| one.set_flawed());
+        } else {
             guard.discard(mirror);
         }
     }
@@ -173,4 +210,18 @@ pub(crate) fn discard_mirrors(log: &Log, positions: &Range<Position>) -> Result<
         }
     }
     guard.save()
+}
+
+/// Returns true if the parity that yields `mirror` may have the only copy of another member.
+fn is_needed_by_others(log: &Log, mirror: &Mirror) -> bool {
+    let snapshot = log.snapshot();
+    let is_needed = |other: &Arc<Mirror>| {
+        let Some(member) = snapshot.find(other.file.base()) else { return true };
+        is_mirror(member)
+            || log.directories.is_missing(member.directory())
+            || log.damage.may_have_any_in(&(member.base()..member.end()))
+    };
+    let mut others =
+        snapshot.mirrors_like(mirror).filter(|one| one.file.base() != mirror.file.base());
+    others.any(is_needed)
 }

@@ -10,17 +10,21 @@
 //! | `guard.rs` | the holder of that lock: removes and voids mirrors |
 //! | `transfer.rs` | copies bytes of a segment to a mirror |
 //! | `write.rs` | the part of each flush that writes and names them |
+//! | `parity.rs` | writes the parity of a group, which yields a mirror of each member |
 //! | `folders.rs` | lists the folders: when the log is opened, and when a disk returns |
 
 mod folders;
 mod guard;
+mod parity;
 mod state;
 mod transfer;
 mod write;
 
 pub(crate) use folders::{open_mirrors, review_folders};
 pub(crate) use guard::{MirrorGuard, discard_mirrors};
+pub(crate) use parity::NewParity;
 pub(crate) use state::{Mirrors, OpenMirror};
-pub(crate) use transfer::copy_to_mirror;
-pub(crate) use write::{Room, adopt_mirror, create_mirror, update_mirrors};
+pub(crate) use write::{
+    Room, adopt_mirror, best_target, create_mirror, no_room_for_copy, update_mirrors,
+};
 pub(super) use write::{finish_mirrors, start_mirrors};

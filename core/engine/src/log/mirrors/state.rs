@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
@@ -18,6 +18,11 @@ use crate::log::copy_error::CopyResult;
 pub(crate) struct Mirrors {
     /// False if the store has never had the option. Nothing else is used then.
     is_used: AtomicBool,
+    /// True if a mirror has begun to stand in since the directories were last reviewed.
+    pub(crate) has_new_stand_ins: AtomicBool,
+    /// An earlier process may have reported the records before this position as durable, even if
+    /// no watermark says so.
+    pub(crate) inherited_end: OnceLock<Position>,
     /// Taken after the flush lock and the append lock. Held during calls to disks.
     pub(super) state: Mutex<State>,
 }
@@ -43,6 +48,8 @@ pub(super) struct State {
     pub(super) validity: MirrorValidity,
     /// Mirrors were made void, and no disk says so yet.
     pub(super) is_unsaved: bool,
+    /// The record in the root has an older limit.
+    pub(super) is_root_outdated: bool,
     /// The directories whose mirrors are all in the list of the log, by id, with their folders.
     pub(super) listed: BTreeMap<u64, Option<PathBuf>>,
     /// The mirrors that flushes write.

@@ -92,7 +92,7 @@ impl Transfer {
 
 impl OpenMirror {
     /// Starts to copy the bytes of `source` up to `end`, of which the last ones may be `staged`.
-    pub(super) fn start(
+    pub(crate) fn start(
         &mut self,
         log: &Log,
         source: &Arc<Segment>,
@@ -138,7 +138,7 @@ impl OpenMirror {
     ///
     /// # Errors
     /// Those of either disk. After one of its own, the mirror must not be written again.
-    pub(super) fn wait(&mut self) -> CopyResult<()> {
+    pub(crate) fn wait(&mut self) -> CopyResult<()> {
         let Some(Running { source, end, call }) = self.running.take() else { return Ok(()) };
         // The transfer itself may wait for one call to the disk of its source.
         let limit = call_limit(end.since(self.copied)) + call_limit(0);
@@ -157,18 +157,4 @@ impl OpenMirror {
         }
         Ok(())
     }
-}
-
-/// Copies the bytes of `source` up to `end`, which are durable, to a mirror without a name.
-///
-/// # Errors
-/// Those of either disk.
-pub(crate) fn copy_to_mirror(
-    log: &Log,
-    source: &Arc<Segment>,
-    mirror: &mut OpenMirror,
-    end: Position,
-) -> Result<()> {
-    mirror.start(log, source, end, &[])?;
-    mirror.wait().map_err(CopyError::into_error)
 }

@@ -6,13 +6,14 @@
 
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
+use std::slice;
 use std::sync::Arc;
 
 use super::guard::MirrorGuard;
 use super::state::OpenMirror;
 use crate::base::offsets::Position;
 use crate::directory::retention::{Directory, order};
-use crate::disk::is_out_of_resources;
+use crate::disk::{Disk, File, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{
     Mirror, MirrorKind, Segment, SegmentList, SegmentLocation, create_segment_file,
@@ -72,6 +73,7 @@ pub(crate) fn finish_mirrors(
 /// Does that for what is durable already.
 pub(crate) fn update_mirrors(log: &Log) -> Result<()> {
     let _flusher = log.flusher();
+    MirrorGuard::new(log).update_root();
     finish_mirrors(log, log.flushed(), &[])?.map_or(Ok(()), |unreadable| Err(unreadable.cause))
 }
 
@@ -110,80 +112,100 @@ pub(crate) fn adopt_mirror(
 /// `Full` if no other disk has room, or the error of the last one that was tried.
 pub(crate) fn create_mirror(
     log: &Log,
-    segment: &Segment,
+    segment: &Arc<Segment>,
     room: Room,
     avoided: &[u64],
 ) -> Result<OpenMirror> {
-    let targets = targets(&MirrorGuard::new(log), segment, room, avoided);
-    create_in(log, segment, targets)
+    let targets = targets(&MirrorGuard::new(log), slice::from_ref(segment), room, avoided);
+    create_mirror_in(log, segment, targets)
 }
 
-/// Returns the directories for a new mirror of `segment` with their folders, the best one first.
-fn targets(
+/// Returns the directory that [`create_mirror`] would try first.
+pub(crate) fn best_target(
+    log: &Log,
+    segment: &Arc<Segment>,
+    room: Room,
+    avoided: &[u64],
+) -> Option<u64> {
+    let targets = targets(&MirrorGuard::new(log), slice::from_ref(segment), room, avoided);
+    targets.first().map(|(id, _)| *id)
+}
+
+pub(crate) fn no_room_for_copy() -> Error {
+    let error = Error::new(ErrorKind::Full, "no other disk has room for a second copy");
+    error.with_advice("add a directory on another disk, or delete segments")
+}
+
+/// Returns the directories for a new mirror of one segment, or for the parity of several
+/// `segments`, with their folders. The best one comes first.
+pub(super) fn targets(
     guard: &MirrorGuard<'_>,
-    segment: &Segment,
+    segments: &[Arc<Segment>],
     room: Room,
     avoided: &[u64],
 ) -> Vec<(u64, PathBuf)> {
     let directories = &guard.log.directories;
-    let mut rows = directories.registry().directories;
-    let Some(home) = rows.iter().find(|row| row.id == segment.directory()).cloned() else {
-        return Vec::new();
-    };
+    let registry = directories.registry();
+    let homes: Option<Vec<_>> = segments.iter().map(|one| registry.find(one.directory())).collect();
+    let Some(homes) = homes else { return Vec::new() };
+    let bytes = segments.iter().map(|one| one.allocated_bytes()).max().unwrap_or(0);
+    let mut rows = registry.directories.clone();
     rows.retain(|row| {
         let has_room = match room {
-            Room::BelowForce => row.has_room(segment.allocated_bytes()),
+            Room::BelowForce => row.has_room(bytes),
             Room::Any => row.fits_segment(),
         };
         row.is_writer()
             && has_room
-            && row.disk() != home.disk()
+            && homes.iter().all(|home| row.disk() != home.disk())
             && !avoided.contains(&row.id)
             && directories.drives().is_ready(row.id)
     });
     // In proportion to the free space, so that unequal disks fill up together, and so that the
     // mirrors of one disk are on all others.
-    let number = segment.base().get() / segment.len_bytes();
+    let number = segments[0].base().get() / segments[0].len_bytes();
     let mut ordered: Vec<&Directory> =
         order(Placement::FreeSpace, number, &rows).into_iter().map(|at| &rows[at]).collect();
     let is_cold = |row: &Directory| row.role == Role::Cold;
     ordered.sort_by_key(|row| {
-        (!row.has_space(), !row.has_room(0), row.slow.is_some(), is_cold(row) != is_cold(&home))
+        (!row.has_space(), !row.has_room(0), row.slow.is_some(), is_cold(row) != is_cold(homes[0]))
     });
     let with_folder = |row: &Directory| Some((row.id, guard.folder_for_new(row.id)?.to_owned()));
     ordered.into_iter().filter_map(with_folder).collect()
 }
 
-fn create_in(log: &Log, segment: &Segment, targets: Vec<(u64, PathBuf)>) -> Result<OpenMirror> {
-    let drives = log.directories.drives();
+fn create_mirror_in(
+    log: &Log,
+    segment: &Segment,
+    targets: Vec<(u64, PathBuf)>,
+) -> Result<OpenMirror> {
     let len = segment.len_bytes();
     let limit = log.directories.segment_limit();
-    let advice = "add a directory on another disk, or delete segments";
-    let text = "no other disk has room for a mirror";
-    let mut failure = Error::new(ErrorKind::Full, text).with_advice(advice);
+    let (directory, folder, file) = create_in(log, targets, move |disk, folder| {
+        let file = create_segment_file(disk, folder, len, 0, limit)?;
+        // It may get its name before any bytes.
+        file.sync()?;
+        Ok(file)
+    })?;
+    let range = segment.base()..segment.end();
+    let copied = range.start;
+    Ok(OpenMirror { range, directory, folder, file, copied, named: None, running: None })
+}
+
+/// Calls `create` for each of the `targets` until it succeeds. Returns that one, and the file.
+pub(super) fn create_in(
+    log: &Log,
+    targets: Vec<(u64, PathBuf)>,
+    create: impl Fn(&dyn Disk, &Path) -> Result<Arc<dyn File>> + Clone + Send + 'static,
+) -> Result<(u64, PathBuf, Arc<dyn File>)> {
+    let drives = log.directories.drives();
+    let mut failure = no_room_for_copy();
     for (directory, folder) in targets {
         let disk = drives.disk_of(directory);
         let dir = folder.clone();
-        let created = drives.call(directory, move || {
-            let file = create_segment_file(disk.as_ref(), &dir, len, 0, limit)?;
-            // It may get its name before any bytes.
-            file.sync()?;
-            Ok(file)
-        });
-        match created {
-            Ok(file) => {
-                let range = segment.base()..segment.end();
-                let copied = range.start;
-                return Ok(OpenMirror {
-                    range,
-                    directory,
-                    folder,
-                    file,
-                    copied,
-                    named: None,
-                    running: None,
-                });
-            }
+        let create = create.clone();
+        match drives.call(directory, move || create(disk.as_ref(), &dir)) {
+            Ok(file) => return Ok((directory, folder, file)),
             Err(error) if is_out_of_resources(&error) => return Err(error),
             Err(error) => failure = error,
         }
@@ -245,7 +267,7 @@ impl<'a> Writer<'a> {
             self.for_each(Self::name);
             self.guard.close_where(|open| open.named.as_ref().is_some_and(|one| one.is_complete()));
             if self.failed.len() == failures {
-                return self.guard.save().map(|()| None);
+                return self.guard.save_before_flush(self.end).map(|()| None);
             }
         }
     }
@@ -327,8 +349,8 @@ impl<'a> Writer<'a> {
             if !is_due || has_mirror || is_left || self.lacks_prefix(base) {
                 continue;
             }
-            let targets = targets(&self.guard, segment, Room::Any, &self.failed);
-            match create_in(log, segment, targets) {
+            let targets = targets(&self.guard, slice::from_ref(segment), Room::Any, &self.failed);
+            match create_mirror_in(log, segment, targets) {
                 Ok(open) => self.guard.state.open.push(open),
                 Err(error) if is_out_of_resources(&error) => return Err(error),
                 Err(error) => {
@@ -388,6 +410,9 @@ impl<'a> Writer<'a> {
             let mirror = Mirror::new(log.directories.segment(found), open.copied);
             let mut segments = log.segments.write();
             if let Some(old) = open.named.replace(Arc::clone(&mirror)) {
+                if old.is_flawed() {
+                    mirror.set_flawed();
+                }
                 segments.remove_mirrors(|other| Arc::ptr_eq(other, &old));
             }
             segments.add_mirrors([mirror]);

@@ -131,7 +131,7 @@ impl Cleaner {
         let (plan, _) = self.plan_with_holds(&policy, now_ms, false, base);
         let end = plan.start.unwrap_or_default().min(base);
         let Some(first) = plan.deleted().first() else { return Ok(false) };
-        if end <= first.base || !has_room_without(engine, end) {
+        if end <= first.base || end < first.group_end || !has_room_without(engine, end) {
             return Ok(false);
         }
         schedule.restart();
@@ -213,6 +213,6 @@ fn has_room_without(engine: &Engine, end: Position) -> bool {
         }
     }
     let capacity = all.iter().find_map(|row| row.capacity);
-    capacity.is_none_or(|used| used.has_room(&directories.policy()))
+    capacity.is_none_or(|used| used.has_room(&directories.policy(), 1))
         && all.iter().any(|row| row.is_writer() && row.has_room(directories.segment_limit()))
 }

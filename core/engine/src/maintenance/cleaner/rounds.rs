@@ -130,6 +130,7 @@ impl Cleaner {
         let policy = self.engine.policy();
         let (plan, holders) = self.plan_with_holds(&policy, now_ms, false, Position::ZERO);
         schedule.remaining = plan.deleted().to_vec();
+        schedule.remaining.dedup_by(|later, first| later.base < first.group_end);
         schedule.remaining.reverse();
         if !schedule.remaining.is_empty() {
             // Holds may end while the segments are deleted.

@@ -342,7 +342,7 @@ impl<'a> SegmentHealer<'a> {
         directories.probe();
         let capacity = directories.all().iter().find_map(|directory| directory.capacity);
         if matches!(place, Place::Gap)
-            && capacity.is_some_and(|used| !used.has_room(&directories.policy()))
+            && capacity.is_some_and(|used| !used.has_room(&directories.policy(), 1))
         {
             let text = "another segment would force a deletion: raise the capacity of the store, \
                         and restore again";

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::retention::Directory;
+use crate::directory::retention::{Directory, Neighbor};
 use crate::engine::Engine;
 use crate::files::segment::{Mirror, Segment, SegmentList, is_mirror};
 use crate::options::{Redundancy, Role};
@@ -15,7 +15,7 @@ pub(crate) struct Layout {
     pub(super) segments: SegmentList,
     pub(super) rows: BTreeMap<u64, Directory>,
     pub(super) flushed: Position,
-    pub(super) is_on: bool,
+    pub(super) redundancy: Redundancy,
 }
 
 impl Layout {
@@ -27,8 +27,12 @@ impl Layout {
             segments: engine.log.snapshot(),
             rows: rows.map(|row| (row.id, row)).collect(),
             flushed,
-            is_on: engine.policy().redundancy != Redundancy::None,
+            redundancy: engine.policy().redundancy,
         }
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        self.redundancy != Redundancy::None
     }
 
     /// Returns the segments that have durable records, and the one that gets the next ones.
@@ -38,7 +42,7 @@ impl Layout {
 
     /// Returns true if some durable bytes lack their second copy.
     pub(crate) fn is_degraded(&self) -> bool {
-        self.is_on && self.durable().iter().any(|segment| !self.is_protected(segment))
+        self.is_on() && self.durable().iter().any(|segment| !self.is_protected(segment))
     }
 
     /// Returns true if no single disk has the only copy of a durable byte of `segment`.
@@ -55,14 +59,19 @@ impl Layout {
             && other.disk() != home.disk()
             && !mirror.is_flawed()
             && mirror.end() >= self.flushed.min(segment.end())
+            && (!mirror.is_computed() || self.has_other_members(mirror, home.disk()))
     }
 
     /// Returns the mirror that `segment` should keep, if it has one.
     pub(super) fn best_mirror(&self, segment: &Segment) -> Option<&Arc<Mirror>> {
-        let mut mirrors = self.segments.mirrors_at(segment.base()).iter();
-        mirrors.find(|mirror| {
-            self.protects(mirror, segment) && !self.must_leave(mirror.file.directory(), segment)
-        })
+        let mirrors = self.segments.mirrors_at(segment.base());
+        let is_settled = |mirror: &&Arc<Mirror>| mirror.is_computed() && self.is_settled(mirror);
+        let may_stay = |mirror: &&Arc<Mirror>| {
+            !mirror.is_computed()
+                && self.protects(mirror, segment)
+                && !self.must_leave(mirror.file.directory(), segment)
+        };
+        mirrors.iter().find(is_settled).or_else(|| mirrors.iter().find(may_stay))
     }
 
     /// Returns true if the roles of the directories want no mirror of `segment` in the directory
@@ -80,37 +89,72 @@ impl Layout {
         }
     }
 
+    /// Returns true if `segment` is a stand-in that no renaming can turn into a file of its own. A
+    /// move does that. Any other stand-in only needs a mirror, like a segment.
+    pub(crate) fn needs_file(&self, segment: &Segment) -> bool {
+        let row = self.rows.get(&segment.directory());
+        let is_read_only = row.is_some_and(|row| row.role == Role::ReadOnly);
+        // An opening would not use a void one.
+        let mut valid = self.segments.mirrors_at(segment.base()).iter();
+        let is_renamable =
+            |one: &Arc<Mirror>| !one.is_computed() && one.file.path() == segment.path();
+        is_mirror(segment) && (is_read_only || !valid.any(is_renamable))
+    }
+
     /// Returns true if a mirror should be built for `segment`, and its bytes can be read.
     pub(super) fn needs_mirror(&self, segment: &Segment) -> bool {
         let is_readable = self.rows.get(&segment.directory()).is_some_and(|row| !row.is_missing());
-        self.is_on
+        let mut mirrors = self.segments.mirrors_at(segment.base()).iter();
+        self.is_on()
             && is_readable
-            && !is_mirror(segment)
+            && !self.needs_file(segment)
             && self.segments.prefix_at(segment.base()).is_none_or(|prefix| prefix.is_lost())
             && self.best_mirror(segment).is_none()
+            && !mirrors.any(|mirror| mirror.is_computed() && self.is_rebuilding(mirror))
     }
 
-    /// Returns true if the store can do without `mirror`, unless its segment is damaged.
-    pub(super) fn is_surplus(&self, mirror: &Arc<Mirror>) -> bool {
-        let Some((segment, _)) = self.segments.file_at(mirror.file.base()) else { return false };
+    /// Returns true if the store can do without the file of `mirror`, unless a segment is damaged.
+    pub(super) fn is_surplus(&self, mirror: &Mirror) -> bool {
+        self.segments.mirrors_like(mirror).all(|one| self.is_unused(one))
+    }
+
+    fn is_unused(&self, mirror: &Arc<Mirror>) -> bool {
+        let Some((segment, _)) = self.segments.file_at(mirror.file.base()) else {
+            return mirror.is_computed() && self.is_dispensable(mirror);
+        };
         let is_readable = self.rows.get(&segment.directory()).is_some_and(Directory::is_online);
         let lacks_prefix = self.segments.prefix_at(segment.base()).is_some();
-        if !is_readable || lacks_prefix || is_mirror(segment) {
+        if !is_readable || lacks_prefix || self.needs_file(segment) {
             return false;
         }
-        !self.is_on || self.best_mirror(segment).is_some_and(|best| !Arc::ptr_eq(best, mirror))
+        if self.segments.is_standing_in(mirror) {
+            return false;
+        }
+        !self.is_on() || self.best_mirror(segment).is_some_and(|best| !Arc::ptr_eq(best, mirror))
     }
 
-    /// Returns the disks to which each segment must not move, by its base.
-    pub(crate) fn disks_of_mirrors(&self) -> BTreeMap<Position, u64> {
-        let mut disks = BTreeMap::new();
-        for mirror in self.segments.mirrors().iter().filter(|_| self.is_on) {
-            if let Some(row) = self.rows.get(&mirror.file.directory())
-                && row.is_online()
-            {
-                disks.insert(mirror.file.base(), row.disk());
+    /// Returns true if `segment` cannot move until its group is dissolved.
+    pub(crate) fn is_stuck(&self, segment: &Segment) -> bool {
+        self.neighbors(segment, true).len() < self.neighbors(segment, false).len()
+    }
+
+    /// Returns the files that have to stay on other disks than `segment`. One that `must_move` may
+    /// join another member of its group if there is no further disk.
+    pub(crate) fn neighbors(&self, segment: &Segment, must_move: bool) -> Vec<Neighbor> {
+        let mut neighbors = Vec::new();
+        for mirror in self.segments.mirrors_at(segment.base()).iter().filter(|_| self.is_on()) {
+            let Some(row) = self.rows.get(&mirror.file.directory()) else { continue };
+            if !row.is_online() {
+                continue;
+            }
+            neighbors.push(Neighbor { member: None, disk: row.disk() });
+            if mirror.is_computed() {
+                let others = self.other_members(mirror, must_move || is_mirror(segment));
+                neighbors.extend(
+                    others.into_iter().map(|(base, disk)| Neighbor { member: Some(base), disk }),
+                );
             }
         }
-        disks
+        neighbors
     }
 }

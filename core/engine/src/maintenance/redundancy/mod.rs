@@ -3,13 +3,17 @@
 //! | File | Contents |
 //! |---|---|
 //! | `layout.rs` | which segments are protected, and which mirrors are not needed |
-//! | `rebuild.rs` | builds and removes mirrors, as a part of the mover's step |
+//! | `groups.rs` | which segments share a parity (decision 139) |
+//! | `rebuild.rs` | builds and removes mirrors and parities, as a part of the mover's step |
+//! | `new_mirror.rs` | copies one segment for that |
 //! | `repair.rs` | heals segments from their mirrors, and checks mirrors against their segments |
 //! | `report.rs` | the state for operators |
 //!
 //! `log/mirrors/` writes the mirrors of new records, and `engine/stand_ins.rs` reads them.
 
+mod groups;
 mod layout;
+mod new_mirror;
 mod rebuild;
 mod repair;
 mod report;

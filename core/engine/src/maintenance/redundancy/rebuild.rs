@@ -1,22 +1,30 @@
-//! Builds the mirrors that are missing or misplaced, and removes those that are not needed.
+//! Builds the mirrors and parities that are missing or misplaced, and removes surplus ones.
 //!
 //! The work follows from the files that exist, so it continues after a restart without having been
-//! saved. A segment whose mirror stands in for it is rebuilt by an ordinary move.
+//! saved. Mirrors are copied at the same time if they share neither a source nor a target. A parity
+//! uses most disks by itself. So does the move that rebuilds a member of its group.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::layout::Layout;
+use super::new_mirror::NewMirror;
 use super::repair::heal_from_mirrors;
 use crate::base::offsets::Position;
+use crate::directory::retention::Directory;
 use crate::engine::Engine;
+use crate::engine::losses::lost_gaps;
 use crate::engine::stand_ins::review_directories;
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::Segment;
+use crate::files::segment::parity::BLOCK_BYTES;
+use crate::files::segment::{Mirror, Segment};
 use crate::log::{
-    LogState, MirrorGuard, OpenMirror, Room, adopt_mirror, copy_to_mirror, create_mirror, examine,
+    LogState, MirrorGuard, NewParity, Room, best_target, create_mirror, no_room_for_copy,
     update_mirrors,
 };
+use crate::maintenance::heal::heal_ranges;
 
 /// How long the copies in an offline directory are waited for, in milliseconds. A disk that is only
 /// attached again returns within this time.
@@ -25,12 +33,15 @@ const GRACE_MS: i64 = 60_000;
 /// The most mirrors that one plan removes, so that other work continues.
 const MAX_REMOVALS: usize = 64;
 
+/// How many planned mirrors are searched for one whose disks are idle.
+const LOOKAHEAD: usize = 64;
+
 /// The state of that work. Only the mover's step uses it.
 #[derive(Debug, Default)]
 pub(crate) struct Rebuild {
-    /// The bases of the segments that need a mirror, newest first.
-    planned: VecDeque<Position>,
-    copy: Option<NewMirror>,
+    /// What has to be built, the most urgent first.
+    planned: VecDeque<Planned>,
+    running: Running,
     /// The steady time at which each offline directory was first seen so.
     offline_since_ms: BTreeMap<u64, i64>,
     /// The directories whose segments have found no disk for a mirror since the last plan.
@@ -39,18 +50,30 @@ pub(crate) struct Rebuild {
     failed_targets: Vec<u64>,
     /// The segments that have failed since then.
     failed_segments: BTreeSet<Position>,
+    /// The starts of the groups that have. Their members get mirrors instead.
+    failed_groups: BTreeSet<Position>,
     /// The last of these failures.
     failure: Option<Error>,
     has_surplus: bool,
 }
 
-/// A mirror that is being built.
 #[derive(Debug)]
-struct NewMirror {
-    source: Arc<Segment>,
-    /// The [`Segment::rewrites`] of the source when the copy began.
-    rewrites: u64,
-    mirror: OpenMirror,
+enum Planned {
+    /// The mirror of the segment with this base.
+    Mirror(Position),
+    /// The parity of the segments with these positions.
+    Parity(Range<Position>),
+    /// Likewise, for segments that have mirrors. It only saves space.
+    Saving(Range<Position>),
+}
+
+#[derive(Debug, Default)]
+enum Running {
+    #[default]
+    Nothing,
+    /// At least one.
+    Mirrors(Vec<NewMirror>),
+    Parity(NewParity),
 }
 
 /// What others may know about that work.
@@ -69,7 +92,7 @@ impl Rebuild {
     /// has failed.
     pub(crate) fn plan(&mut self, engine: &Engine, retries: bool) {
         let Ok(change) = engine.directories.begin_change() else { return };
-        review_directories(engine, &change);
+        let has_returned = review_directories(engine, &change);
         drop(change);
         if engine.log.status.is(LogState::EndMissing) || engine.log.status.is(LogState::Poisoned) {
             *self = Self::default();
@@ -79,7 +102,15 @@ impl Rebuild {
         if retries {
             self.failed_targets.clear();
             self.failed_segments.clear();
+            self.failed_groups.clear();
             self.failure = None;
+        }
+        // It may have the file of a segment whose only mirror was removed while it was away.
+        if has_returned
+            && !lost_gaps(engine).is_empty()
+            && let Err(error) = heal_ranges(engine, &lost_gaps(engine), &[], None)
+        {
+            log::debug!("cannot use the files of a directory that is back: {error}");
         }
         heal_from_mirrors(engine, retries);
         if let Err(error) = update_mirrors(&engine.log) {
@@ -92,17 +123,40 @@ impl Rebuild {
         for row in layout.rows.values().filter(|row| !row.is_online()) {
             self.offline_since_ms.entry(row.id).or_insert(now_ms);
         }
+        self.select(engine, &layout);
+        self.has_surplus = self.remove_surplus(engine, &layout);
+    }
+
+    /// Plans what protects segments, newest first, and then what only saves space.
+    fn select(&mut self, engine: &Engine, layout: &Layout) {
         let is_waiting = self.awaited(engine).is_some();
+        let mut groups = if is_waiting { Vec::new() } else { new_groups(engine, layout) };
+        groups.retain(|group| !self.failed_groups.contains(&group.start));
+        let mut urgent = BTreeSet::new();
         self.planned.clear();
         for segment in layout.durable().iter().rev() {
             // New records cannot wait, and no directory returns with them.
             let is_due = !is_waiting || layout.flushed < segment.end();
             let base = segment.base();
-            if is_due && layout.needs_mirror(segment) && !self.failed_segments.contains(&base) {
-                self.planned.push_back(base);
+            if !is_due || !layout.needs_mirror(segment) || self.failed_segments.contains(&base) {
+                continue;
+            }
+            match groups.get(groups.partition_point(|group| group.end <= base)) {
+                Some(group) if group.contains(&base) => {
+                    if urgent.insert(group.start) {
+                        self.planned.push_back(Planned::Parity(group.clone()));
+                    }
+                }
+                _ => self.planned.push_back(Planned::Mirror(base)),
             }
         }
-        self.remove_surplus(engine, &layout);
+        groups.retain(|group| !urgent.contains(&group.start));
+        self.planned.extend(groups.into_iter().map(Planned::Saving));
+    }
+
+    /// Leaves the parities that only save space to a later plan.
+    pub(crate) fn postpone_savings(&mut self) {
+        self.planned.retain(|planned| !matches!(planned, Planned::Saving(_)));
     }
 
     /// Returns the id of an offline directory whose grace period has not ended.
@@ -112,26 +166,32 @@ impl Rebuild {
         offline.find(|(_, since_ms)| now_ms < **since_ms + GRACE_MS).map(|(id, _)| *id)
     }
 
-    fn remove_surplus(&mut self, engine: &Engine, layout: &Layout) {
+    /// Returns true if it has removed any.
+    fn remove_surplus(&mut self, engine: &Engine, layout: &Layout) -> bool {
         let log = &engine.log;
         let drives = engine.directories.drives();
         let mut count = 0;
-        for mirror in layout.segments.mirrors() {
+        for mirror in layout.segments.mirrors().iter().filter(|mirror| mirror.is_first()) {
             let file = &mirror.file;
-            let is_expired = file.end() <= log.start();
-            let is_needed = log.damage.may_have_any_in(&(file.base()..file.end()));
+            let is_expired = mirror.has_expired(log.start());
+            let is_needed = log.damage.may_have_any_in(&mirror.span);
             if count < MAX_REMOVALS
                 && (is_expired || layout.is_surplus(mirror) && !is_needed)
                 && drives.is_ready(file.directory())
                 && drives.is_writable(file.directory())
             {
+                // A probe may have made it a stand-in meanwhile.
+                let Ok(_change) = engine.directories.begin_change() else { break };
+                if log.snapshot().depends_on(mirror) {
+                    continue;
+                }
                 match MirrorGuard::new(log).remove(mirror) {
                     Ok(()) => count += 1,
                     Err(error) => self.failure = Some(error),
                 }
             }
         }
-        self.has_surplus = count > 0;
+        count > 0
     }
 
     /// Returns true if the next step has something to do.
@@ -140,28 +200,75 @@ impl Rebuild {
     }
 
     pub(crate) fn is_copying(&self) -> bool {
-        self.copy.is_some() || !self.planned.is_empty()
+        !matches!(self.running, Running::Nothing) || !self.planned.is_empty()
     }
 
-    /// Records that segments cannot be copied from their mirrors.
+    /// Records that a segment has found no disk for its copy.
     pub(crate) fn note_no_room(&mut self) {
-        let error = Error::new(ErrorKind::Full, "no other disk has room for a second copy");
-        self.failure = Some(error.with_advice("add a directory on another disk"));
+        self.failure = Some(no_room_for_copy());
     }
 
-    /// Copies up to `max_bytes`, and returns their number. Returns `None` if nothing is planned.
+    /// Writes up to `max_bytes` to each file, and returns their sum. Returns `None` if nothing is
+    /// planned.
     pub(crate) fn step(&mut self, engine: &Engine, max_bytes: u64) -> Option<u64> {
-        let mut copy = self.copy.take().or_else(|| self.begin(engine))?;
+        self.begin(engine);
+        let bytes = match mem::take(&mut self.running) {
+            Running::Nothing => None,
+            Running::Mirrors(copies) => Some(self.continue_mirrors(engine, copies, max_bytes)),
+            Running::Parity(parity) => Some(self.continue_parity(engine, parity, max_bytes)),
+        };
+        // After a restart, such a file could be preferred to its successor.
+        if engine.log.snapshot().mirrors().iter().any(|mirror| mirror.is_flawed()) {
+            self.has_surplus |= self.remove_surplus(engine, &Layout::of(engine));
+        }
+        bytes
+    }
+
+    /// Old mirrors may be left, and the next file needs the current usage of the disks.
+    fn note_end_of_file(&mut self, engine: &Engine) {
+        self.has_surplus = true;
+        engine.probe();
+    }
+
+    fn continue_mirrors(&mut self, engine: &Engine, copies: Vec<NewMirror>, max_bytes: u64) -> u64 {
+        let count = copies.len();
+        let flushed = engine.log.flushed();
+        // The newest records do not share the rate with old ones.
+        let is_urgent = |copy: &NewMirror| flushed < copy.source.end();
+        let has_urgent = copies.iter().any(is_urgent);
+        let (due, mut left): (Vec<_>, Vec<_>) =
+            copies.into_iter().partition(|copy| !has_urgent || is_urgent(copy));
+        let mut started = Vec::new();
+        for mut copy in due {
+            let outcome = copy.start(engine, max_bytes);
+            started.push((copy, outcome));
+        }
+        let mut bytes = 0;
+        for (mut copy, outcome) in started {
+            let from = copy.mirror.copied;
+            let outcome = outcome.and_then(|end| copy.wait(engine, end));
+            bytes += max_bytes.min(flushed.min(copy.source.end()).since(from));
+            match outcome {
+                Ok(false) => left.push(copy),
+                Ok(true) => self.end_mirror(engine, copy, Ok(())),
+                Err(error) => self.end_mirror(engine, copy, Err(error)),
+            }
+        }
+        if left.len() < count {
+            self.note_end_of_file(engine);
+        }
+        if !left.is_empty() {
+            self.running = Running::Mirrors(left);
+        }
+        bytes
+    }
+
+    /// Installs a mirror, or closes it if the `outcome` of its last step is an error.
+    fn end_mirror(&mut self, engine: &Engine, copy: NewMirror, outcome: Result<()>) {
         let base = copy.source.base();
         let target = copy.mirror.directory;
-        let from = copy.mirror.copied;
-        let outcome = match copy.advance(engine, max_bytes) {
-            Ok(false) => {
-                let bytes = copy.mirror.copied - from;
-                self.copy = Some(copy);
-                return Some(bytes);
-            }
-            Ok(true) => copy.finish(engine),
+        let outcome = match outcome {
+            Ok(()) => copy.finish(engine),
             Err(error) => {
                 engine.directories.drives().close_unnamed(target, copy.mirror.file);
                 Err(error)
@@ -178,41 +285,145 @@ impl Rebuild {
             }
             self.failure = Some(error);
         }
-        // Its old mirror may be left, and the next one needs the current usage of the disks.
-        self.has_surplus = true;
-        engine.probe();
-        Some(max_bytes.min(engine.log.flushed().since(from)).min(engine.directories.segment_len()))
     }
 
-    /// Creates the file for the next mirror that is still needed.
-    fn begin(&mut self, engine: &Engine) -> Option<NewMirror> {
-        let layout = Layout::of(engine);
-        while let Some(base) = self.planned.pop_front() {
-            let Some(source) = layout.segments.find(base) else { continue };
-            if !layout.needs_mirror(source) || self.refused.contains(&source.directory()) {
-                continue;
+    fn continue_parity(&mut self, engine: &Engine, mut parity: NewParity, max_bytes: u64) -> u64 {
+        let log = &engine.log;
+        let from = parity.written;
+        let outcome = advance_parity(engine, &mut parity, max_bytes);
+        let bytes = parity.written - from;
+        match outcome {
+            Ok(false) => {
+                self.running = Running::Parity(parity);
+                return bytes;
             }
-            let rewrites = source.rewrites();
-            let room = if layout.flushed < source.end() { Room::Any } else { Room::BelowForce };
-            let created = check_capacity(engine, room)
-                .and_then(|()| create_mirror(&engine.log, source, room, &self.failed_targets));
-            let is_useless = |id| layout.is_protected(source) && layout.must_leave(id, source);
-            match created {
-                Ok(mirror) if is_useless(mirror.directory) => {
-                    engine.directories.drives().close_unnamed(mirror.directory, mirror.file);
-                    self.refused.insert(source.directory());
-                    self.note_no_room();
-                }
-                Ok(mirror) => {
-                    return Some(NewMirror { source: Arc::clone(source), rewrites, mirror });
-                }
-                Err(error) => {
-                    self.refused.insert(source.directory());
-                    self.failure = Some(error);
-                }
-            }
+            Err(error) if !parity.is_outdated(log) => self.fail_group(parity.group.start, error),
+            _ => {}
         }
+        parity.close(log);
+        self.note_end_of_file(engine);
+        bytes
+    }
+
+    fn fail_group(&mut self, start: Position, error: Error) {
+        log::debug!("cannot build the parity of the segments from {start} on yet: {error}");
+        self.failed_groups.insert(start);
+        self.failure = Some(error);
+        // The next plan has their mirrors.
+        self.has_surplus = true;
+    }
+
+    /// Creates the files for what is planned next, is still needed, and can be written now.
+    fn begin(&mut self, engine: &Engine) {
+        if self.planned.is_empty() || matches!(self.running, Running::Parity(_)) {
+            return;
+        }
+        let mut copies = match mem::take(&mut self.running) {
+            Running::Mirrors(copies) => copies,
+            _ => Vec::new(),
+        };
+        let layout = Layout::of(engine);
+        let mut at = 0;
+        while at < LOOKAHEAD.min(self.planned.len()) {
+            match &self.planned[at] {
+                Planned::Mirror(base) => {
+                    let source = layout.segments.find(*base).filter(|one| layout.needs_mirror(one));
+                    if source.is_some_and(|one| self.must_wait(engine, &layout, one, &copies)) {
+                        at += 1;
+                        continue;
+                    }
+                    copies.extend(source.and_then(|one| self.begin_mirror(engine, &layout, one)));
+                }
+                _ if !copies.is_empty() => break,
+                Planned::Parity(group) | Planned::Saving(group) => {
+                    if let Some(parity) = self.begin_parity(engine, &layout, group.clone()) {
+                        self.planned.remove(at);
+                        self.running = Running::Parity(parity);
+                        return;
+                    }
+                }
+            }
+            self.planned.remove(at);
+        }
+        if !copies.is_empty() {
+            self.running = Running::Mirrors(copies);
+        }
+    }
+
+    /// Returns true if the mirror of `source` would compete with the running `copies` for a disk,
+    /// or for room.
+    fn must_wait(
+        &self,
+        engine: &Engine,
+        layout: &Layout,
+        source: &Arc<Segment>,
+        copies: &[NewMirror],
+    ) -> bool {
+        let room = room_for(layout, source);
+        if copies.is_empty() || room == Room::Any {
+            return copies.iter().any(|copy| copy.source.base() == source.base());
+        }
+        let disk_of = |id| layout.rows.get(&id).map(Directory::disk);
+        let reads_it = |copy: &NewMirror| {
+            copy.source.base() == source.base()
+                || disk_of(copy.source.directory()) == disk_of(source.directory())
+        };
+        if copies.iter().any(reads_it) || check_capacity(engine, room, copies.len()).is_err() {
+            return true;
+        }
+        let target = best_target(&engine.log, source, room, &self.failed_targets);
+        target
+            .is_none_or(|id| copies.iter().any(|one| disk_of(one.mirror.directory) == disk_of(id)))
+    }
+
+    fn begin_mirror(
+        &mut self,
+        engine: &Engine,
+        layout: &Layout,
+        source: &Arc<Segment>,
+    ) -> Option<NewMirror> {
+        if self.refused.contains(&source.directory()) {
+            return None;
+        }
+        let rewrites = source.rewrites();
+        let room = room_for(layout, source);
+        let created = check_capacity(engine, room, 0)
+            .and_then(|()| create_mirror(&engine.log, source, room, &self.failed_targets));
+        let is_useless = |id| layout.is_protected(source) && layout.must_leave(id, source);
+        match created {
+            Ok(mirror) if is_useless(mirror.directory) => {
+                engine.directories.drives().close_unnamed(mirror.directory, mirror.file);
+                self.note_no_room();
+            }
+            Ok(mirror) => return Some(NewMirror::new(source, rewrites, mirror)),
+            Err(error) => self.failure = Some(error),
+        }
+        self.refused.insert(source.directory());
         None
+    }
+
+    fn begin_parity(
+        &mut self,
+        engine: &Engine,
+        layout: &Layout,
+        group: Range<Position>,
+    ) -> Option<NewParity> {
+        let members = layout.segments.overlapping(group.clone());
+        let len: u64 = members.iter().map(|member| member.len_bytes()).sum();
+        let is_settled = |mirror: &Arc<Mirror>| mirror.is_computed() && layout.is_settled(mirror);
+        // The plan may be older than the last parity.
+        if len < group.end - group.start
+            || layout.segments.mirrors_in(&group).iter().any(is_settled)
+        {
+            return None;
+        }
+        let mirrored = members.iter().filter(|member| layout.best_mirror(member).is_some());
+        let room = if mirrored.count() > 1 { Room::Any } else { Room::BelowForce };
+        let mut avoided = self.failed_targets.clone();
+        avoided.extend(layout.rows.keys().filter(|id| !layout.fits(members, **id)));
+        let created = check_capacity(engine, room, 0)
+            .and_then(|()| NewParity::create(&engine.log, members, room, &avoided));
+        created.map_err(|error| self.fail_group(group.start, error)).ok()
     }
 
     /// Returns why segments stay unprotected, if that is known.
@@ -226,43 +437,47 @@ impl Rebuild {
     }
 }
 
-/// Fails with `Full` if an old segment's mirror would make the capacity force a deletion.
-fn check_capacity(engine: &Engine, room: Room) -> Result<()> {
+/// Returns the groups that should get a parity now.
+fn new_groups(engine: &Engine, layout: &Layout) -> Vec<Range<Position>> {
+    let log = &engine.log;
+    let Some(last) = layout.segments.last() else { return Vec::new() };
+    // Records that are not acknowledged may still be truncated.
+    let end = layout.flushed.min(log.acknowledged_end()).min(last.base());
+    layout.new_groups(end, |one| !log.damage.may_have_any_in(&(one.base()..one.end())))
+}
+
+/// Checks the next bytes of the members, and writes their parity. Returns true once that is
+/// installed or outdated.
+fn advance_parity(engine: &Engine, parity: &mut NewParity, max_bytes: u64) -> Result<bool> {
+    let log = &engine.log;
+    if parity.is_outdated(log) {
+        return Ok(true);
+    }
+    let end = (parity.written + max_bytes).next_multiple_of(BLOCK_BYTES).min(parity.end());
+    // It would preserve damage, and the mirrors that could heal that are deleted afterwards.
+    parity.examine_to(log, end)?;
+    if log.damage.may_have_any_in(&parity.group) {
+        return Ok(true);
+    }
+    parity.write_to(log, end)?;
+    if end < parity.end() {
+        return Ok(false);
+    }
+    parity.install(log).map(|()| true)
+}
+
+fn room_for(layout: &Layout, source: &Segment) -> Room {
+    if layout.flushed < source.end() { Room::Any } else { Room::BelowForce }
+}
+
+/// Fails with `Full` if an old segment's mirror would make the capacity force a deletion, once so
+/// many `running` ones are complete.
+fn check_capacity(engine: &Engine, room: Room, running: usize) -> Result<()> {
     let capacity = engine.directories.all().iter().find_map(|row| row.capacity);
-    if room == Room::Any || capacity.is_none_or(|used| used.has_room(&engine.policy())) {
+    let segments = running as u64 + 1;
+    if room == Room::Any || capacity.is_none_or(|used| used.has_room(&engine.policy(), segments)) {
         return Ok(());
     }
     let error = Error::new(ErrorKind::Full, "the capacity has no room for a mirror");
     Err(error.with_advice("raise it, or delete segments"))
-}
-
-impl NewMirror {
-    /// Checks and copies the next bytes. Returns true once it has all that are durable.
-    fn advance(&mut self, engine: &Engine, max_bytes: u64) -> Result<bool> {
-        let log = &engine.log;
-        let durable_end = log.flushed().min(self.source.end());
-        let from = self.mirror.copied;
-        if self.source.is_moved() || durable_end <= from {
-            return Ok(true);
-        }
-        let used_end = self.source.base() + self.source.allocated_bytes().max(max_bytes);
-        // The rest of a segment that has ended early is a hole, which takes no time.
-        let end = if used_end <= from { durable_end } else { durable_end.min(from + max_bytes) };
-        // Damage is listed now, while an old mirror may still heal it.
-        if from < log.visible().end() && log.snapshot().prefix_at(from).is_none() {
-            examine(log, from..end, &mut |_| {})?;
-        }
-        copy_to_mirror(log, &self.source, &mut self.mirror, end)?;
-        Ok(end == durable_end)
-    }
-
-    fn finish(self, engine: &Engine) -> Result<()> {
-        let log = &engine.log;
-        let Self { source, rewrites, mirror } = self;
-        if log.damage.may_have_any_in(&(source.base()..source.end())) {
-            heal_from_mirrors(engine, false);
-        }
-        // If that has changed the segment, the next plan begins again.
-        adopt_mirror(log, &source, rewrites, mirror).map(drop)
-    }
 }

@@ -4,11 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::disk::is_out_of_resources;
+use crate::directory::{Extent, ParityFile, STRIPE_BYTES, has_checksum, read_extents};
+use crate::disk::{Access, is_out_of_resources};
 use crate::engine::Engine;
 use crate::engine::losses::lost_gaps;
 use crate::error::{ErrorKind, Result};
-use crate::files::segment::Mirror;
+use crate::files::segment::parity::BLOCK_BYTES;
+use crate::files::segment::{Mirror, is_mirror};
+use crate::log::examine;
 use crate::maintenance::heal::heal_ranges;
 use crate::record::{MessageView, PADDING_BYTES, is_padding};
 
@@ -16,11 +19,13 @@ use crate::record::{MessageView, PADDING_BYTES, is_padding};
 /// those for which that has failed before.
 pub fn heal_from_mirrors(engine: &Engine, retries: bool) {
     let snapshot = engine.log.snapshot();
+    let lacks_only_it = |one: &Mirror| one.is_computed() && snapshot.missing_members(one) == 1;
     let mut ranges = Vec::new();
     let mut asked = Vec::new();
     for range in needs(engine) {
         for mirror in snapshot.mirrors_in(&range) {
-            let is_due = retries && engine.log.damage.find(range.start).is_some();
+            let is_due =
+                retries && (engine.log.damage.find(range.start).is_some() || lacks_only_it(mirror));
             if (is_due || !mirror.was_asked_in_vain())
                 && !snapshot.is_standing_in(mirror)
                 && !engine.directories.is_missing(mirror.file.directory())
@@ -99,14 +104,17 @@ impl MirrorCheck {
             // It may have been renamed or removed meanwhile.
             let is_listed = log.snapshot().mirrors().iter().any(|one| Arc::ptr_eq(one, mirror));
             if is_listed && engine.directories.is_readable(mirror.file.directory()) {
-                log::warn!("the mirror {} is replaced: {cause}", mirror.file.path().display());
-                mirror.set_flawed();
+                log::warn!("{} is replaced: {cause}", mirror.stored_path().display());
+                log.snapshot().mirrors_like(mirror).for_each(|one| one.set_flawed());
                 engine.notifiers.probe.notify_always();
             }
         }
     }
 
     fn matches(&self, engine: &Engine, mirror: &Mirror, end: Position) -> Result<bool> {
+        if mirror.is_computed() {
+            return self.matches_parity(engine, mirror, end);
+        }
         for (at, bytes) in &self.runs {
             let len = mirror.end().since(*at).min(bytes.len() as u64) as usize;
             if read(engine, mirror, *at, len)? != bytes[..len] {
@@ -120,14 +128,80 @@ impl MirrorCheck {
         }
         Ok(is_padding(&read(engine, mirror, last, PADDING_BYTES as usize)?, end - last))
     }
+
+    /// Compares the blocks that begin in the piece with their checksums in a parity. The first
+    /// member does that for the XOR too. Computing the member would read the whole group.
+    fn matches_parity(&self, engine: &Engine, mirror: &Mirror, end: Position) -> Result<bool> {
+        let drives = engine.directories.drives();
+        let parity = ParityFile::open(drives, &mirror.file.location())?;
+        let shape = &parity.header.shape;
+        let base = mirror.file.base();
+        let offset =
+            |at: Position| (at - base).next_multiple_of(BLOCK_BYTES).min(shape.data_bytes());
+        let blocks = offset(self.start)..offset(end.min(mirror.file.end()));
+        for start in blocks.clone().step_by(STRIPE_BYTES as usize) {
+            let stripe = start..blocks.end.min(start + STRIPE_BYTES);
+            let rows = read_uncached(engine, parity.rows(&stripe))?;
+            let mut sum = Vec::new();
+            if mirror.is_first() {
+                sum = read_uncached(engine, parity.data(&stripe))?;
+            }
+            let mut sums = sum.chunks(BLOCK_BYTES as usize);
+            let offsets = stripe.step_by(BLOCK_BYTES as usize);
+            for (at, row) in offsets.zip(rows.chunks(shape.row_bytes() as usize)) {
+                // After the padding, each block would cost a search for the last record.
+                let mut member = if at < parity.header.used_by(base) {
+                    self.block(engine, base + at)
+                } else {
+                    Some(vec![0; BLOCK_BYTES as usize])
+                };
+                member.iter_mut().for_each(|block| parity.header.mask(base, at, block));
+                if member.is_some_and(|block| !has_checksum(&block, row, shape.number_of(base)))
+                    || sums.next().is_some_and(|block| !has_checksum(block, row, shape.members))
+                {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the block of the segment at `start`, unless the segment may be wrong there.
+    fn block(&self, engine: &Engine, start: Position) -> Option<Vec<u8>> {
+        let later = self.runs.partition_point(|(at, _)| *at <= start);
+        if let Some((at, run)) = self.runs[..later].last()
+            && let Some(block) = run.get((start - *at) as usize..)
+            && let Some(block) = block.get(..BLOCK_BYTES as usize)
+        {
+            return Some(block.to_vec());
+        }
+        let log = &engine.log;
+        let segment = log.snapshot().find(start).filter(|one| !is_mirror(one))?.location();
+        let positions = start..(start + BLOCK_BYTES).min(segment.base + segment.len);
+        // Its last records are in the next piece.
+        examine(log, positions.clone(), &mut |_| {}).ok()?;
+        if log.damage.may_have_any_in(&positions) {
+            return None;
+        }
+        let at = start - segment.base;
+        let extents = vec![Extent::of(&segment, at..at + BLOCK_BYTES)];
+        read_extents(engine.directories.drives(), extents).ok()?.pop()
+    }
 }
 
 /// Returns `len` bytes as the device of `mirror` has them.
 fn read(engine: &Engine, mirror: &Mirror, at: Position, len: usize) -> Result<Vec<u8>> {
-    let file = Arc::clone(&mirror.file);
-    engine.directories.drives().call_to_read(file.directory(), move || {
-        let mut bytes = vec![0; len];
-        file.open_privately()?.read_uncached(at - file.base(), &mut bytes)?;
-        Ok(bytes)
+    let at = at - mirror.file.base();
+    read_uncached(engine, Extent::of(&mirror.file.location(), at..at + len as u64))
+}
+
+fn read_uncached(engine: &Engine, extent: Extent) -> Result<Vec<u8>> {
+    let Extent { directory, path, bytes } = extent;
+    let drives = engine.directories.drives();
+    let disk = drives.disk_of(directory);
+    drives.call_to_read(directory, move || {
+        let mut read = vec![0; (bytes.end - bytes.start) as usize];
+        disk.open(&path, Access::Read)?.read_uncached(bytes.start, &mut read)?;
+        Ok(read)
     })
 }

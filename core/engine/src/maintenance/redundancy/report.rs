@@ -13,11 +13,11 @@ pub enum Protection {
     /// It would not: the option `redundancy` is `none`.
     #[default]
     Unprotected,
-    /// Every durable message is on two disks.
+    /// It would: every durable message has a mirror or a parity on another disk.
     Protected,
-    /// Some messages are not, and nothing is being done about that.
+    /// Some messages have neither, and nothing is being done about that.
     Degraded,
-    /// Some messages are not, and they are being copied.
+    /// Some messages have neither, and are being rebuilt.
     Rebuilding,
 }
 
@@ -55,13 +55,14 @@ pub(crate) fn report_redundancy(
     has_gaps: bool,
 ) -> RedundancyReport {
     let mut report = RedundancyReport::default();
-    for segment in layout.durable().iter().filter(|one| layout.is_on && !layout.is_protected(one)) {
+    for segment in layout.durable().iter().filter(|one| layout.is_on() && !layout.is_protected(one))
+    {
         report.remaining_segments += 1;
         report.remaining_bytes += segment.allocated_bytes();
     }
-    if !layout.is_on || report.remaining_segments == 0 && !has_gaps {
+    if !layout.is_on() || report.remaining_segments == 0 && !has_gaps {
         progress.began = None;
-        report.protection = if layout.is_on { Protection::Protected } else { report.protection };
+        report.protection = if layout.is_on() { Protection::Protected } else { report.protection };
         return report;
     }
     let now_ms = engine.clock.steady_ms();

@@ -31,7 +31,7 @@ pub struct Directory {
     pub thresholds: Thresholds,
     /// Device number of its file system. Directories with the same number share its space.
     pub device: u64,
-    /// The number of the disk below that file system, if it is known: see [`Directory::disk`].
+    /// The number of the disk below that file system, if it is known.
     pub whole_disk: Option<u64>,
     /// Its inode number when it was found.
     pub inode: u64,

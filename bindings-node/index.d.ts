@@ -3431,8 +3431,6 @@ export interface SegmentDecision {
   reason: Reason;
   /** The reason, for people. */
   text: string;
-  /** The end of the segments that are deleted together with it, or 0. */
-  groupEnd: bigint;
 }
 
 /** State of a segment. */

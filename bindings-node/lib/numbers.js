@@ -48,9 +48,9 @@ function toSearchTime(name, value) {
 const BIGINTS = new Set([
   'limit', 'preparedPosition',
   // Generated from the reports (bigints):
-  'acknowledged', 'appended', 'base', 'device', 'divergedAt', 'end', 'flushed', 'groupEnd',
-  'indexed', 'leaderEnd', 'leaderStart', 'max', 'min', 'next', 'offset', 'position', 'queueOffset',
-  'reading', 'scannedFrom', 'start',
+  'acknowledged', 'appended', 'base', 'device', 'divergedAt', 'end', 'flushed', 'indexed',
+  'leaderEnd', 'leaderStart', 'max', 'min', 'next', 'offset', 'position', 'queueOffset', 'reading',
+  'scannedFrom', 'start',
   // End of the generated lines.
 ]);
 

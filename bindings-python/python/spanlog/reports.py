@@ -1137,7 +1137,6 @@ class SegmentDecision:
         deletes: True if the segment is deleted.
         reason: The reason why it is deleted or kept.
         text: The reason, for people.
-        group_end: The end of the segments that are deleted together with it, or 0.
     """
 
     base: int
@@ -1148,7 +1147,6 @@ class SegmentDecision:
     deletes: bool
     reason: Reason
     text: str
-    group_end: int
 
 
 @dataclass(frozen=True, slots=True)

@@ -155,7 +155,7 @@ pub fn definitions() -> Result<Definitions> {
                     continue;
                 }
                 let field = |field: &syn::Field| {
-                    let name = field.ident.as_ref()?.to_string();
+                    let name = field.ident.as_ref().filter(|_| !is_skipped(field))?.to_string();
                     let kind = field.ty.clone();
                     Some(Field { name, about: about(&field.attrs), kind: Some(kind) })
                 };
@@ -187,6 +187,12 @@ pub fn definitions() -> Result<Definitions> {
         all.remove(&name);
     }
     Ok(all)
+}
+
+/// Returns true if `field` has the attribute `#[serde(skip)]`.
+fn is_skipped(field: &syn::Field) -> bool {
+    let mut of_serde = field.attrs.iter().filter(|attribute| attribute.path().is_ident("serde"));
+    of_serde.any(|attribute| attribute.parse_args::<syn::Ident>().is_ok_and(|word| word == "skip"))
 }
 
 /// Returns the name of a type and its parameter.

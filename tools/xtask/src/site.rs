@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
 
 use crate::session::Step;
@@ -15,9 +15,6 @@ use crate::{environment, tools};
 const GITHUB: &str = concat!(env!("CARGO_PKG_REPOSITORY"), "/blob/main");
 
 const SUMMARY: &str = "docs/SUMMARY.md";
-
-/// The last page of the summary. The pages that it lists become its children.
-const DECISIONS: &str = "docs/design/decisions/README.md";
 
 /// Builds the site, and returns its directory. Fails if it or a document has a dead link.
 pub fn build(step: &Step) -> Result<PathBuf> {
@@ -53,11 +50,12 @@ pub fn build(step: &Step) -> Result<PathBuf> {
 
 /// Writes the sources of mdBook to `book`. `files` are the documents and images of the repository.
 fn collect(sh: &Shell, files: &[&str], book: &Path) -> Result<()> {
-    let summary = summary(sh)?;
+    // The table of contents, with paths from the repository's root.
+    let summary = map_links(&sh.read_file(SUMMARY)?, |target| resolve(SUMMARY, target));
     let mut included: Vec<&str> = summary.lines().filter_map(first_link).map(|it| it.1).collect();
     included.extend(files.iter().filter(|file| is_image(file)));
     for file in files.iter().filter(|file| file.starts_with("docs/") && **file != SUMMARY) {
-        ensure!(included.contains(file), "neither {SUMMARY} nor {DECISIONS} lists {file}");
+        ensure!(included.contains(file), "{SUMMARY} does not list {file}");
     }
     for file in &included {
         let text = map_links(&sh.read_file(file)?, |target| redirect(file, target, &included));
@@ -69,16 +67,6 @@ fn collect(sh: &Shell, files: &[&str], book: &Path) -> Result<()> {
 
 fn is_image(file: &str) -> bool {
     Path::new(file).extension().is_some_and(|extension| extension == "svg")
-}
-
-/// Returns the table of contents with all decisions, and with paths from the repository's root.
-fn summary(sh: &Shell) -> Result<String> {
-    let mut summary = map_links(&sh.read_file(SUMMARY)?, |target| resolve(SUMMARY, target));
-    for line in sh.read_file(DECISIONS)?.lines().filter(|line| line.starts_with("- [")) {
-        let (title, target) = first_link(line).with_context(|| format!("no link in {line}"))?;
-        summary += &format!("  - [{title}]({})\n", resolve(DECISIONS, target));
-    }
-    Ok(summary)
 }
 
 /// Returns the text and the target of the first link in a line.

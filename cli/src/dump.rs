@@ -96,6 +96,9 @@ fn kind(args: &DumpArgs) -> Outcome<FileKind> {
     if let Some((_, kind)) = KINDS.iter().find(|(name, _)| args.kind.as_deref() == Some(name)) {
         return Ok(*kind);
     }
+    if args.file.extension().is_some_and(|extension| extension == "mirror" || extension == "part") {
+        return Ok(FileKind::Segment);
+    }
     let file = path::absolute(&args.file).ok().and_then(|path| StoreFile::of(&path));
     let text = "the path is not that of a file of a store: give its type with --kind";
     file.map(|file| file.kind).ok_or_else(|| Failure::usage(text))

@@ -49,8 +49,8 @@ pub struct RepairArgs {
 }
 
 /// Maximum number of repair rounds. Resizing a segment file can reveal corrupt records, which the
-/// next round repairs.
-const MAX_ROUNDS: usize = 3;
+/// next round repairs. Healing them from mirrors takes a round of its own.
+const MAX_ROUNDS: usize = 4;
 
 /// The repairs carried out so far.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@
     interface.py replace   records without comparing, for a version that is unpublished
 
 An interface is a set of lines, each of which stays true in all compatible releases. clang and
-rustdoc provide them. docs/design/decisions/031-c-abi.md explains why no other tool does.
+rustdoc provide them. docs/design/languages.md explains why no other tool does.
 """
 
 import html

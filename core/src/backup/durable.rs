@@ -1,4 +1,4 @@
-//! Makes the end of the log durable before it is copied (decision 123).
+//! Makes the end of the log durable before it is copied (`docs/design/damage.md`).
 
 use std::io;
 use std::ops::Range;

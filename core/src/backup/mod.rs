@@ -1,4 +1,4 @@
-//! Backups, which are copies of bytes (decision 123).
+//! Backups, which are copies of bytes (`docs/design/damage.md`).
 //!
 //! `history` decides whether a target may be updated from a source. `moment` fixes what an update
 //! copies, `durable` keeps that from being lost, `parts` reads and verifies the log of the source,

@@ -1,7 +1,7 @@
 //! Writes records to a backup, and keeps its queues able to take them.
 //!
 //! A backup keeps what its source deletes. So it can still have records of a topic that the source
-//! has forgotten, and whose name begins at offset 0 again (decision 102).
+//! has forgotten, and whose name begins at offset 0 again (`docs/design/retention.md`).
 
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::engine::deletions::records_end;

@@ -1,5 +1,5 @@
 //! Changes the saved options of a cursor. A program gives the same values at each start, and must
-//! not undo what an operator has set in between (decision 93).
+//! not undo what an operator has set in between (`docs/design/directories.md`).
 
 use crate::cursor::history::SavedOption;
 use crate::cursor::options::CursorOptions;

@@ -1,4 +1,4 @@
-//! Jobs and dead letters that were corrupt when cleaning has moved them (decision 137).
+//! Jobs and dead letters that were corrupt when cleaning has moved them (`docs/design/damage.md`).
 //!
 //! Such a copy is a valid record, so nothing in the engine takes it for damage. A *note* follows
 //! it, which says where a backup has the intact bytes.

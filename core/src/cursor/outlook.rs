@@ -1,5 +1,5 @@
 //! [`Outlook`]: what cleaning may have to move for the cursors, so that space can be reserved for
-//! that (decision 96).
+//! that (`docs/design/retention.md`).
 //!
 //! It includes backlogs, of which a few jobs may be left when the disk is full. It is asked for
 //! regularly, so it reads no records, and only a few index entries of each queue.

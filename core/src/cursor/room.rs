@@ -1,4 +1,4 @@
-//! Room in the journal for the jobs that wait for a worker (decision 100).
+//! Room in the journal for the jobs that wait for a worker (`docs/design/jobs.md`).
 //!
 //! Any of them may fail when the disk is full and the journal cannot grow. Only workers can free
 //! space then, so the room is reserved while the backlog grows.

@@ -1,4 +1,5 @@
-//! Dead jobs whose letters cannot be written yet, usually for lack of space (decision 100).
+//! Dead jobs whose letters cannot be written yet, usually for lack of space
+//! (`docs/design/jobs.md`).
 //!
 //! Such a job stays pending in the stage `Dead`, and its record stands for its letter: it
 //! is counted, listed, purged and sent back as one, and expires like one. None of that appends.

@@ -1,4 +1,4 @@
-//! Moves unfinished jobs and dead letters out of old segments (decision 99).
+//! Moves unfinished jobs and dead letters out of old segments (`docs/design/jobs.md`).
 //!
 //! A move appends copies, and then saves their offsets with the cursors. A crash in between leaves
 //! copies that nothing refers to. The originals are held until the journal is durable.

@@ -1,5 +1,5 @@
 //! Writes the files from which a RocketMQ broker learns which delayed messages are parked
-//! (decision 42).
+//! (`docs/design/jobs.md`).
 
 use std::path::Path;
 

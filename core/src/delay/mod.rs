@@ -2,7 +2,7 @@
 //!
 //! A message is *parked* from the record that stores it there to the record that *ends* it, by
 //! delivering, committing, canceling or moving it. Each change is a single record, so the log
-//! determines the parked messages after any crash (decision 41).
+//! determines the parked messages after any crash (`docs/design/jobs.md`).
 //!
 //! [`Parking`] is what a store calls. It locks a [`ParkingState`], which keeps a [`ParkedSet`] in
 //! agreement with the log. `append` parks messages, `deliver` and `requests` end them, `vacate`

@@ -266,6 +266,10 @@ fn mirror_validity(mut element: Element, bytes: &[u8]) -> Option<Element> {
     element.add("number", validity.number);
     if let Some(limit) = validity.durable_limit {
         element.add("durable_limit", limit.get());
+        element.add("limited_from", validity.limited_from.get());
+    }
+    for (id, start) in validity.flawed {
+        element.add("flawed", format!("directory {id} at {start}"));
     }
     for (id, end) in validity.ends {
         element.add("valid", format!("directory {id} up to {end}"));

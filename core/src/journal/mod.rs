@@ -1,5 +1,5 @@
 //! The journal: all that a store knows besides its messages, as one sorted map. Cursors, the host's
-//! table, deleted topics and the ids of deleted messages are its entries (decision 72).
+//! table, deleted topics and the ids of deleted messages are its entries (`docs/design/jobs.md`).
 //!
 //! **Every crash image, backup and follower is one moment of the log and the map.** Two rules
 //! ensure this:

@@ -1,4 +1,5 @@
-//! The journal's part in forgetting the deleted topics of a replicated store (decision 107).
+//! The journal's part in forgetting the deleted topics of a replicated store
+//! (`docs/design/replication.md`).
 //!
 //! A *notice* is a record with the entries of deleted queues that the leader is about to forget.
 

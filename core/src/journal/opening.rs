@@ -1,4 +1,5 @@
-//! Opens a [`Journal`], and deals with a file that is corrupt or unreadable (decision 120).
+//! Opens a [`Journal`], and deals with a file that is corrupt or unreadable
+//! (`docs/design/damage.md`).
 
 use std::ops::Range;
 use std::sync::Arc;

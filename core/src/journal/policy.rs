@@ -1,4 +1,4 @@
-//! The options of a replication group, as an entry of the journal (decision 88).
+//! The options of a replication group, as an entry of the journal (`docs/design/replication.md`).
 
 use spanlog_engine::Engine;
 use spanlog_engine::directory::History;

@@ -1,6 +1,7 @@
 //! [`Readable`]: what is left of a file with unreadable sectors, and whether that is enough.
 //!
-//! Such a sector may work again. So it is only given up if that loses no change (decision 120).
+//! Such a sector may work again. So it is only given up if that loses no change
+//! (`docs/design/damage.md`).
 
 use std::ops::Range;
 use std::path::Path;

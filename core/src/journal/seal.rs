@@ -1,4 +1,5 @@
-//! [`Seal`]: tells corrupt frames from torn ones (decision 120). Uses no disk, clock or lock.
+//! [`Seal`]: tells corrupt frames from torn ones (`docs/design/damage.md`). Uses no disk, clock or
+//! lock.
 //!
 //! Each flush begins by appending one, so it needs no block of its own. It can be found and
 //! checked without the bytes before it, even without the header of its half.

@@ -1,4 +1,5 @@
-//! *Short frames*: a single change of a cursor, relative to the frame before it (decision 98).
+//! *Short frames*: a single change of a cursor, relative to the frame before it
+//! (`docs/design/jobs.md`).
 //!
 //! A job makes two such changes, which would consist mostly of their header and their key. The
 //! fewer bytes they take, the less often a half is full and the whole map is written again.

@@ -1,9 +1,10 @@
-//! [`Sizing`]: the length of the journal's file (decision 98). Uses no disk, clock or lock.
+//! [`Sizing`]: the length of the journal's file (`docs/design/jobs.md`). Uses no disk, clock or
+//! lock.
 //!
 //! **The file takes at most three times its image**, which is the start of a half with the whole
 //! map, unless it has the minimum length. The rest of a half is *spare room* for changes. The less
 //! there is, the more often the image is written. In addition, each half has the room that is
-//! *reserved* for entries which may have to be saved on a full disk (decision 100).
+//! *reserved* for entries which may have to be saved on a full disk (`docs/design/jobs.md`).
 
 use spanlog_engine::disk::Limits;
 

@@ -1,5 +1,5 @@
 //! The limits of topics, and how far their queues have expired, as entries of the journal
-//! (decision 101).
+//! (`docs/design/retention.md`).
 
 use std::ops::Bound::Included;
 

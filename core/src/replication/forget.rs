@@ -1,4 +1,5 @@
-//! A follower forgets the deleted topics that its leader has forgotten (decision 107).
+//! A follower forgets the deleted topics that its leader has forgotten
+//! (`docs/design/replication.md`).
 //!
 //! **No record that begins a name again is stored before the earlier queue is gone**, with its
 //! records, files and offsets. That depends on nothing but the record itself. The notices of a

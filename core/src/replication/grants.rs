@@ -1,4 +1,4 @@
-//! What a leader lets its followers delete (decision 88).
+//! What a leader lets its followers delete (`docs/design/replication.md`).
 //!
 //! A follower deletes what its leader has deleted. If its disks are above `force`, it asks for
 //! more. The leader answers from its own options, holds and clock, and deletes nothing itself.

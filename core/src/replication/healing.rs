@@ -1,4 +1,5 @@
-//! The thread that runs the engine's healer with the other nodes as its sources (decision 124).
+//! The thread that runs the engine's healer with the other nodes as its sources
+//! (`docs/design/replication.md`).
 //!
 //! It works in any role. Acknowledged bytes never change, so healing them needs no lock. Other
 //! records are healed under the lock that a truncation takes.

@@ -1,4 +1,5 @@
-//! Fetches the cursors and the state from another node, and serves them (decision 135).
+//! Fetches the cursors and the state from another node, and serves them
+//! (`docs/design/replication.md`).
 //!
 //! A follower asks its leader. A node without one asks its peers: it may have the only whole log,
 //! and they the only whole map.

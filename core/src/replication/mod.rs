@@ -1,4 +1,5 @@
-//! Replication of the log to other stores (`docs/guides/replication.md`, decision 85).
+//! Replication of the log to other stores (`docs/guides/replication.md`,
+//! `docs/design/replication.md`).
 //!
 //! **This module copies bytes and decides nothing.** In a group, a coordinator assigns the roles
 //! and the followers that are in sync; otherwise the options and the operator do.

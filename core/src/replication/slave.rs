@@ -125,7 +125,7 @@ fn send_log(
 }
 
 /// Tells later leaders that a slave may have the log up to `end`, so that they forget no topic that
-/// it has (decision 107).
+/// it has (`docs/design/replication.md`).
 fn save_slave_end(node: &Node, turn: u64, end: Position) -> Result<()> {
     if let CurrentRole::Leader { followers, .. } = &node.state.lock().role
         && end < followers.slave_end

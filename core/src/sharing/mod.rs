@@ -2,7 +2,7 @@
 //!
 //! One process is the *owner*: it has the files open and runs a server on a Unix socket. The others
 //! are *clients* and send it their calls. When the owner ends, a client takes over, and the clients
-//! repeat the calls that were not answered. See `docs/design/decisions/040-shared-stores.md`.
+//! repeat the calls that were not answered. See `docs/design/languages.md`.
 //!
 //! `client`, `server`, `connections`, `timer`, `wire` and `socket` carry the calls, and know
 //! nothing about messages. Each other file defines the requests for one kind of object, the

@@ -1,9 +1,9 @@
 //! [`DeletedIds`]: the ids of messages that cleaning has deleted within the option `id_window`.
 //!
 //! Before a segment is deleted, its recent ids become a few entries of the journal, called blocks.
-//! So they survive restarts, and reach backups and followers (decision 74). The journal reserves
-//! room for them in advance, because the disk may be full by then (decision 100). If there was no
-//! space even for that, the segment stays until its ids are saved or have left the window.
+//! So they survive restarts, and reach backups and followers (`docs/design/jobs.md`). The journal
+//! reserves room for them in advance, because the disk may be full by then. If there was no space
+//! even for that, the segment stays until its ids are saved or have left the window.
 //!
 //! The offsets of a deleted topic tell which ids were deleted with it. Where they cannot, the topic
 //! gets a *tombstone* among the ids, which ends those before it and is removed after them.

@@ -3,7 +3,7 @@
 //! A message with an id has the property `ID_MS`. The ids of the latest appends are in memory, and
 //! earlier ones are found with the key index. Without one, all ids of the window are read into
 //! memory, but not before the first append with an id. [`DeletedIds`] has those that the log no
-//! longer does (decision 74).
+//! longer does (`docs/design/jobs.md`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

@@ -21,7 +21,10 @@ use spanlog_engine::files::segment::is_mirror;
 use spanlog_engine::files::{JOURNAL, LAST_BACKUP, LOCK, REPLICATION, discard, private_dir};
 use spanlog_engine::log::{Remembered, can_fill, fill, resize, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
-use spanlog_engine::recovery::{Survey, can_finish_move, can_renew, finish_move, renew};
+use spanlog_engine::recovery::{
+    Survey, can_finish_move, can_heal, can_renew, finish_move, heal_in_place, remove_mirrors_of,
+    renew,
+};
 
 use crate::cursor::decode_value;
 use crate::finding::{Finding, FindingKind};
@@ -55,6 +58,14 @@ pub enum RepairAction {
     /// Abandons segments that no directory of the store contains: their messages are lost, their
     /// positions and queue offsets are not assigned again, and the log continues after them.
     Abandon {
+        /// The range, in positions of the log.
+        range: Range<Position>,
+    },
+    /// Overwrites corrupt records with those of a mirror or a parity. A second verification then
+    /// finds what that lacks.
+    Heal {
+        /// The file in which the range begins.
+        path: PathBuf,
         /// The range, in positions of the log.
         range: Range<Position>,
     },
@@ -113,6 +124,7 @@ impl RepairAction {
             Self::SetAside { .. } => "set_aside",
             Self::Discard { .. } => "discard",
             Self::Abandon { .. } => "abandon",
+            Self::Heal { .. } => "heal",
             Self::Pad { .. } => "pad",
             Self::Renew { .. } => "renew",
             Self::FinishMove { .. } => "finish_move",
@@ -133,7 +145,8 @@ impl RepairAction {
             | Self::SetAside { path }
             | Self::Discard { path }
             | Self::RepairJournal { path } => (Some(path), None),
-            Self::Pad { path, range }
+            Self::Heal { path, range }
+            | Self::Pad { path, range }
             | Self::Renew { path, range }
             | Self::FinishMove { path, range }
             | Self::TruncateTail { path, range } => (Some(path), Some(range.clone())),
@@ -155,6 +168,11 @@ impl fmt::Display for RepairAction {
             Self::Discard { path } => write!(f, "remove and rebuild {}", path.display()),
             Self::Abandon { range: Range { start, end } } => {
                 write!(f, "abandon the missing segments from position {start} to {end}")
+            }
+            Self::Heal { path, range } => {
+                let count = bytes(range);
+                let at = range.start;
+                write!(f, "heal {count} bytes at position {at} from a mirror: {}", path.display())
             }
             Self::Pad { path, range } => {
                 let count = bytes(range);
@@ -200,7 +218,7 @@ impl fmt::Display for RepairAction {
 struct Done {
     /// The files with the original bytes.
     saved: Vec<PathBuf>,
-    has_new_segment: bool,
+    needs_verification: bool,
 }
 
 /// The actions that repair a store, derived from a verification. Nothing is changed before
@@ -246,9 +264,25 @@ impl RepairPlan {
             // Missing directories may become available again, and all other actions depend on them.
             plan.actions.clear();
         }
+        plan.postpone_padding();
         plan.actions.sort_by_key(order);
         plan.actions.dedup();
         Ok(plan)
+    }
+
+    /// Gives no record up while a later round may still need a mirror, which that would remove.
+    fn postpone_padding(&mut self) {
+        use RepairAction::{FinishMove, Heal, Pad, Renew, Resize};
+        let heals = |action: &RepairAction| matches!(action, Heal { .. });
+        let reveals = |action: &RepairAction| {
+            matches!(action, Resize { .. } | Renew { .. } | FinishMove { .. })
+        };
+        if self.actions.iter().any(heals) {
+            // The other findings may follow from those records.
+            self.actions.retain(heals);
+        } else if self.actions.iter().any(reveals) && !self.survey.snapshot.mirrors().is_empty() {
+            self.actions.retain(|action| !matches!(action, Pad { .. }));
+        }
     }
 
     /// Adds the action for a finding.
@@ -262,6 +296,9 @@ impl RepairPlan {
             FindingKind::Missing if survey.is_lost(&range) => return,
             FindingKind::Missing if survey.is_complete() && !range.is_empty() => {
                 RepairAction::Abandon { range }
+            }
+            FindingKind::Record if can_heal(&survey, range.start) => {
+                RepairAction::Heal { path, range }
             }
             FindingKind::Record if self.can_pad(&range) => RepairAction::Pad { path, range },
             FindingKind::Unreadable => match survey.snapshot.find(range.start) {
@@ -320,10 +357,11 @@ impl RepairPlan {
     }
 
     /// Applies the plan, then opens and closes the store, which recovers it. Returns the files that
-    /// contain the original bytes of everything that was removed or overwritten.
+    /// contain the original bytes of everything that was given up.
     ///
-    /// After a [`RepairAction::Resize`], [`RepairAction::Renew`] or [`RepairAction::FinishMove`]
-    /// the store is not opened: run another verification, which checks the new file.
+    /// After a [`RepairAction::Resize`], [`RepairAction::Renew`], [`RepairAction::Heal`] or
+    /// [`RepairAction::FinishMove`] the store is not opened: run another verification, which checks
+    /// the new bytes.
     ///
     /// # Errors
     /// `Invalid` if records would be removed from the middle of a replicated log.
@@ -333,17 +371,18 @@ impl RepairPlan {
     pub fn apply(self) -> Result<Vec<PathBuf>> {
         self.survey.check_process()?;
         self.check_not_replicated()?;
-        self.check_not_mirrored()?;
+        self.check_groups_are_complete()?;
         assert!(self.actions.is_sorted_by_key(order), "files are repaired before the log");
         let mut done = Done::default();
         {
             let _locks = self.lock()?;
+            remove_mirrors_of(&self.survey, &self.padded_ranges())?;
             for action in &self.actions {
                 self.apply_one(action, &mut done)?;
             }
         }
-        let Done { mut saved, has_new_segment } = done;
-        if has_new_segment {
+        let Done { mut saved, needs_verification } = done;
+        if needs_verification {
             // The records of the new file are not known yet.
             return Ok(saved);
         }
@@ -373,6 +412,16 @@ impl RepairPlan {
         Ok(saved)
     }
 
+    fn padded_ranges(&self) -> Vec<Range<Position>> {
+        let mut ranges = Vec::new();
+        for action in &self.actions {
+            if let RepairAction::Pad { range, .. } = action {
+                ranges.push(range.clone());
+            }
+        }
+        ranges
+    }
+
     /// Refuses to remove records from the middle of a replicated log: the node would still count as
     /// having them, and could be promoted.
     fn check_not_replicated(&self) -> Result<()> {
@@ -389,14 +438,18 @@ impl RepairPlan {
         Ok(())
     }
 
-    /// Refuses to give up a record that a mirror has.
-    fn check_not_mirrored(&self) -> Result<()> {
+    /// Refuses to change a segment from which another one is computed.
+    fn check_groups_are_complete(&self) -> Result<()> {
+        let snapshot = &self.survey.snapshot;
         for action in &self.actions {
-            let RepairAction::Pad { range, .. } = action else { continue };
-            let snapshot = &self.survey.snapshot;
-            for mirror in snapshot.mirrors_at(range.start) {
-                if mirror.has_record_at(range.start) {
-                    let text = "the mirror has the damaged records: heal them with `spanlog scrub`";
+            let (RepairAction::Pad { range, .. } | RepairAction::Renew { range, .. }) = action
+            else {
+                continue;
+            };
+            for mirror in snapshot.mirrors_in(range) {
+                if mirror.is_computed() && snapshot.depends_on(mirror) {
+                    let text = "a segment of this group has no file: rebuild it first, with \
+                                `spanlog disks rebalance --apply`";
                     return Err(Error::new(ErrorKind::Invalid, text).at(mirror.file.path()));
                 }
             }
@@ -433,23 +486,23 @@ impl RepairPlan {
     }
 
     fn apply_one(&self, action: &RepairAction, done: &mut Done) -> Result<()> {
-        let Done { saved, has_new_segment } = done;
+        let Done { saved, needs_verification } = done;
         let disk = self.survey.disk.as_ref();
         match action {
             RepairAction::Resize { path, len_bytes } => {
                 saved.push(resize(disk, path, *len_bytes)?);
-                *has_new_segment = true;
+                *needs_verification = true;
             }
             RepairAction::Renew { range, .. } => {
                 let segment = self.survey.snapshot.find(range.start).expect("it was planned");
                 let old = renew(&self.survey, segment, range.start)?;
-                *has_new_segment |= old.is_some();
+                *needs_verification |= old.is_some();
                 saved.extend(old);
             }
             RepairAction::FinishMove { range, .. } => {
                 let segment = self.survey.snapshot.find(range.start).expect("it was planned");
                 saved.extend(finish_move(&self.survey, segment)?);
-                *has_new_segment = true;
+                *needs_verification = true;
             }
             RepairAction::SetAside { path } => saved.push(set_aside(disk, path)?),
             // Without this file, the store would pass for a snapshot from before its backups.
@@ -464,6 +517,10 @@ impl RepairPlan {
             }
             RepairAction::Discard { path } => discard(disk, path)?,
             RepairAction::TruncateTail { range, .. } => saved.push(self.save(range)?),
+            RepairAction::Heal { range, .. } => {
+                heal_in_place(&self.survey, range)?;
+                *needs_verification = true;
+            }
             RepairAction::Pad { range, .. } => {
                 saved.push(self.save(range)?);
                 // After a crash, no entry may point to the fillers.
@@ -517,7 +574,9 @@ fn order(action: &RepairAction) -> (u8, u64) {
     match action {
         RepairAction::Resize { .. } | RepairAction::SetAside { .. } => (0, 0),
         RepairAction::Discard { .. } => (0, 1),
-        RepairAction::Pad { range, .. } => (1, range.start.get()),
+        RepairAction::Heal { range, .. } | RepairAction::Pad { range, .. } => {
+            (1, range.start.get())
+        }
         RepairAction::TruncateTail { range, .. } => (2, range.start.get()),
         RepairAction::Renew { range, .. } => (3, range.start.get()),
         RepairAction::Abandon { range } => (4, range.start.get()),

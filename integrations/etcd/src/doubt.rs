@@ -1,4 +1,5 @@
-//! Keeps a node from acting on a state of the group that etcd has got from a backup (decision 136).
+//! Keeps a node from acting on a state of the group that etcd has got from a backup
+//! (`docs/design/replication.md`).
 //!
 //! Each node remembers the latest state, and writes it to an etcd that lacks it. A leader stops
 //! waiting for a former member only after `min_followers` others, and half of the *voters*,

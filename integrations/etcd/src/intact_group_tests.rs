@@ -1,4 +1,4 @@
-//! Simulates groups that lose machines, names or etcd's data (decision 136).
+//! Simulates groups that lose machines, names or etcd's data (`docs/design/replication.md`).
 
 use super::*;
 

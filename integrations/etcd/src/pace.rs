@@ -1,4 +1,5 @@
-//! Judges the nodes of a group by their progress, and against each other (decision 135).
+//! Judges the nodes of a group by their progress, and against each other
+//! (`docs/design/replication.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

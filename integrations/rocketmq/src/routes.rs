@@ -1,4 +1,4 @@
-//! Which groups have a topic, and with how many queues (decision 87).
+//! Which groups have a topic, and with how many queues (`docs/design/integrations.md`).
 //!
 //! Each leader publishes its topics in etcd, so all brokers give the same route. A group that lacks
 //! a topic is *assumed* to have it as another one does, and creates it with its first message.

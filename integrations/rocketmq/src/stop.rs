@@ -1,5 +1,5 @@
 //! Stops a broker. A leader first hands over, and forwards its clients to the next one until they
-//! have new routes (decision 87).
+//! have new routes (`docs/design/integrations.md`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Healing a running store from copies of its segments (decision 122).
+//! Healing a running store from copies of its segments (`docs/design/damage.md`).
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! The option `redundancy=mirror`: no single disk costs a durable message (decision 138).
+//! The option `redundancy=mirror`: no single disk costs a durable message
+//! (`docs/design/redundancy.md`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,13 +9,13 @@ use spanlog::config::{DirectoryOptions, Redundancy, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
-use spanlog::repair::{RepairPlan, Verification};
+use spanlog::repair::{RepairAction, RepairPlan, Verification};
 use spanlog::report::Protection;
 use spanlog::{Durability, ErrorKind, Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
-    ROOT, append, bare_options, check, files, fixed_clock, open, options, survivors,
+    ROOT, append, bare_options, check, files, fixed_clock, open, options, survivors, try_append,
 };
 
 use crate::active_disk::{active_directory, check_sound};
@@ -488,8 +489,78 @@ fn a_repair_gives_up_no_record_that_a_mirror_has() {
     store.close().unwrap();
     let mut found = Verification::on(machine.mem.clone(), fixed_clock(), ROOT, &options()).unwrap();
     found.run().unwrap();
-    let error = RepairPlan::of(&found).unwrap().apply().unwrap_err();
-    assert!(error.to_string().contains("spanlog scrub"), "{error}");
+    let plan = RepairPlan::of(&found).unwrap();
+    assert!(matches!(plan.actions(), [RepairAction::Heal { .. }]), "{:?}", plan.actions());
+    plan.apply().unwrap();
+    check_sound(&machine.mem);
+    check(&machine.open(options()), 0..COUNT);
+}
+
+/// The opening checks that record, and would otherwise refuse the log.
+#[test]
+fn an_opening_heals_the_last_record_of_a_closed_store() {
+    let (machine, store) = filled(mirrored());
+    let last = try_append(&store, COUNT).unwrap().position;
+    let segment = store.segments().unwrap().into_iter().rfind(|one| one.base <= last).unwrap();
+    store.close().unwrap();
+    machine.mem.flip(&segment.path, last - segment.base + 100, 1).unwrap();
+    check(&machine.open(options()), 0..COUNT + 1);
+}
+
+#[test]
+fn a_mirror_that_the_scrub_has_rejected_is_replaced_after_a_restart_too() {
+    let (machine, store) = filled(mirrored());
+    let mirror = mirror_of(machine.mem.as_ref(), &store.segments().unwrap()[0].path);
+    machine.mem.flip(&mirror, 100, 1).unwrap();
+    store.scrub().unwrap();
+    assert_ne!(protection(&store), Protection::Protected, "the mover has not run yet");
+    let machine = restarted(&machine, machine.mem.crash(&mut || false));
+    let store = machine.open(options());
+    assert_ne!(protection(&store), Protection::Protected);
+    settle(&machine, &store);
+    assert_protected(&machine.mem, &store);
+}
+
+#[test]
+fn a_store_that_has_lost_its_options_stays_protected() {
+    let (machine, store) = filled(mirrored());
+    store.close().unwrap();
+    machine.mem.lose(&Path::new(ROOT).join(".spanlog/policy"));
+    let store = machine.open(options());
+    append(&store, COUNT..2 * COUNT);
+    store.flush().unwrap();
+    settle(&machine, &store);
+    assert_eq!(protection(&store), Protection::Protected);
+}
+
+/// The root then says that more is durable than that file has.
+#[test]
+fn an_older_copy_of_the_last_mirror_is_completed() {
+    let (machine, store) = filled(mirrored());
+    let mirror = mirror_of(machine.mem.as_ref(), &store.segments().unwrap().pop().unwrap().path);
+    let older = machine.mem.read(&mirror).unwrap().unwrap();
+    append(&store, COUNT..COUNT + 1);
+    store.close().unwrap();
+    assert!(mirror_files(machine.mem.as_ref()).contains(&mirror), "the segment has not ended");
+    machine.mem.write(&mirror, &older);
+    let store = machine.open(options());
+    append(&store, COUNT + 1..COUNT + 2);
+    store.flush().unwrap();
+    settle(&machine, &store);
+    assert_protected(&machine.mem, &store);
+}
+
+/// ext4 does that after an error.
+#[test]
+fn a_disk_that_has_become_read_only_can_be_drained() {
+    let (machine, store) = filled(mirrored().move_rate(0));
+    machine.mem.set_read_only(Path::new(DIRS[1]), true);
+    machine.probe_after(&store, 1000);
+    store.drain(DIRS[1]).unwrap();
+    store.remove_directory(DIRS[1]).unwrap();
+    settle(&machine, &store);
+    assert_eq!(protection(&store), Protection::Protected);
+    check(&store, 0..COUNT);
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! The option `redundancy=parity`: as safe as mirrors, for a fraction of the space (decision 139).
+//! The option `redundancy=parity`: as safe as mirrors, for a fraction of the space
+//! (`docs/design/redundancy.md`).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -421,6 +422,28 @@ fn retention_deletes_whole_groups_and_keeps_one_for_a_single_job() {
         assert_eq!(protection(&store), Protection::Protected);
     }
     assert!(store.watermarks().unwrap().start >= start);
+}
+
+/// One round cannot move those of the first member, and no deletion follows the second round.
+#[test]
+fn delayed_messages_leave_all_members_of_an_expired_group() {
+    let (machine, options) = with_disks(6, 1 << 30);
+    let store = machine.open(cleaning_all_day(options));
+    let delayed = Message::new("later", 0, &[1; 3000]).delay(Duration::from_secs(30 * 86_400));
+    for _ in 0..4 {
+        store.append(&delayed).unwrap();
+    }
+    append(&store, 0..100);
+    assert!(store.append(&delayed).unwrap().position.get() > SEGMENT_BYTES);
+    append(&store, 100..COUNT);
+    store.flush().unwrap();
+    rebuild(&machine, &store);
+    machine.clock.advance(100 * 3_600_000);
+    for _ in 0..20 {
+        store.clean_round(None, 1).unwrap();
+    }
+    assert!(store.watermarks().unwrap().start.get() >= 4 * SEGMENT_BYTES);
+    assert_eq!(store.delayed(None, usize::MAX).unwrap().len(), 5);
 }
 
 #[test]

@@ -435,6 +435,20 @@ fn a_file_size_limit_does_not_use_up_the_reserve() {
 }
 
 #[test]
+fn a_sparse_copy_of_the_reserve_gets_its_blocks() {
+    // After the root had been copied, releasing the reserve freed nothing.
+    let (mem, disk) = disks();
+    open(&disk, options()).unwrap().close().unwrap();
+    let used = || mem.space(Path::new(ROOT)).unwrap().used;
+    let before = used();
+    let path = Path::new(ROOT).join(".spanlog/reserve-1");
+    mem.write(&path, &mem.read(&path).unwrap().unwrap());
+    assert!(used() < before);
+    open(&disk, options()).unwrap().close().unwrap();
+    assert!(used() >= before);
+}
+
+#[test]
 fn cleaning_deletes_nothing_at_the_file_size_limit() {
     // With that limit, a segment was deleted before the offsets of its queues were durable.
     let (_mem, disk) = disks();

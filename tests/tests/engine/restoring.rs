@@ -1,4 +1,4 @@
-//! Restores and updates of backups despite other damage (decision 127).
+//! Restores and updates of backups despite other damage (`docs/design/damage.md`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A disk returns with a file that has a bad sector, or cannot be changed (decision 125).
+//! A disk returns with a file that has a bad sector, or cannot be changed
+//! (`docs/design/damage.md`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

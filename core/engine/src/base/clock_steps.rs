@@ -1,5 +1,5 @@
 //! [`ClockSteps`]: how far the clock was set ahead while a store was open. That time has not
-//! passed, so it does not count as the age of a message (decision 61).
+//! passed, so it does not count as the age of a message (`docs/design/retention.md`).
 
 use serde::{Deserialize, Serialize};
 

@@ -24,7 +24,7 @@ pub fn set_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
 }
 
 /// Sets the file at `path` aside as if it were at `usual`, on the same disk.
-pub(super) fn set_aside_as(disk: &dyn Disk, path: &Path, usual: &Path) -> Result<PathBuf> {
+pub(crate) fn set_aside_as(disk: &dyn Disk, path: &Path, usual: &Path) -> Result<PathBuf> {
     let dir = usual.parent().expect("a segment file has a parent directory");
     let name = usual.file_name().expect("a segment file has a name");
     let [beside, inside] = aside_dirs(dir);

@@ -1,5 +1,5 @@
 //! A view of the root whose changes and flushes fail with `Offline` instead of waiting for a frozen
-//! disk (decision 117). A slow disk is waited for.
+//! disk (`docs/design/failing-disks.md`). A slow disk is waited for.
 //!
 //! A call that was given up may still happen. Until it has, all others fail at once, so they stay
 //! in order.

@@ -15,6 +15,7 @@ use crate::directory::policy::{OptionChange, Policy, policy_path};
 use crate::directory::reserve::Reserve;
 use crate::directory::resolve::resolve_existing_part;
 use crate::directory::retention::Directory;
+use crate::directory::validity::had_redundancy;
 use crate::directory::{History, split_lists};
 use crate::disk::{Disk, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
@@ -142,6 +143,11 @@ impl SavedOptions {
         let is_unknown = saved.is_none() && has_log;
         if is_unknown {
             known.settings = UNKNOWN.map(|(name, value)| (name.into(), value.into())).into();
+            // Otherwise the mirrors would become outdated. This value takes the least space.
+            if had_redundancy(self.machine.disk.as_ref(), &self.machine.root)? {
+                log::warn!("the store had redundancy, and uses parity until that option is set");
+                known.settings.push(("redundancy".into(), "parity".into()));
+            }
         }
         // Also in a read-only store, whose plans must show what a writer would do.
         let new = known.without_repeated(options);

@@ -1,4 +1,5 @@
-//! Removes what a failed opening has created, unless it has become a store (decision 93).
+//! Removes what a failed opening has created, unless it has become a store
+//! (`docs/design/directories.md`).
 //!
 //! Only the lock file and empty directories without a label are removed, under their locks. So an
 //! open store loses nothing.

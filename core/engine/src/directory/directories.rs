@@ -415,7 +415,12 @@ impl Directories {
     }
 
     /// Prepares the root and new directories. Saves the registry and the labels if they changed.
+    /// A full root gives up its reserve for that.
     pub fn persist(&self) -> Result<()> {
+        self.write_with_reserve(|| self.prepare_and_save())
+    }
+
+    fn prepare_and_save(&self) -> Result<()> {
         let registry = self.registry();
         let is_registered = self.drives.state.lock().is_registered;
         let new_ids = self.options.new_ids();

@@ -1,4 +1,4 @@
-//! Chooses between two files of a segment if no mark tells them apart (decision 125).
+//! Chooses between two files of a segment if no mark tells them apart (`docs/design/damage.md`).
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Keeps threads that write through a mapping away from a disk that is being frozen (decision 113).
+//! Keeps threads that write through a mapping away from a disk that is being frozen
+//! (`docs/design/failing-disks.md`).
 //!
 //! Such a thread could not be recalled, and would keep its locks. But Linux freezes in stages
 //! (`freeze_super` in `fs/super.c`): it blocks system calls first, and page faults only after a

@@ -1,5 +1,5 @@
-//! The directories that an opening gives (decision 93). A program gives the same ones at each
-//! start, and must not undo what an operator has done in between.
+//! The directories that an opening gives (`docs/design/directories.md`). A program gives the same
+//! ones at each start, and must not undo what an operator has done in between.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! Who has given which values for the saved options (decision 93). A program gives the same ones at
-//! each start, and must not undo what an operator has set in between.
+//! Who has given which values for the saved options (`docs/design/directories.md`). A program gives
+//! the same ones at each start, and must not undo what an operator has set in between.
 //!
 //! Each change by an operator begins a new *generation* of the option, and a given value belongs to
 //! the generation in which it first appeared. So it is newer than the operator's value only if it

@@ -1,9 +1,4 @@
-//! The folders with the mirrors of each directory, and the record of which ones are valid.
-//!
-//! A mirror becomes *void* if the log changes while its file can be neither written nor removed.
-//! The record says so before the change counts as durable. It is numbered, and is kept in the root
-//! and in every folder, so that no single disk is needed to read the latest one. Only a new
-//! [`MirrorValidity::durable_limit`] goes to the root alone.
+//! The folders with the mirrors of each directory. `validity.rs` says which ones are valid.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,76 +6,31 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use crate::base::offsets::Position;
 use crate::directory::bounded_root::BoundedRoot;
 use crate::directory::directories::Directories;
 use crate::directory::drive::CALL_LIMIT;
 use crate::directory::inventory::{Inventory, remove_unnamed_files};
 use crate::directory::registry::Registry;
+use crate::directory::validity::MirrorValidity;
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, ok_unless_exhausted, store_dir_exists};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::envelope::{self, Kind};
-use crate::files::segment::parity::{ParityShape, group_of, parse_parity_name};
+use crate::files::segment::parity::{ParityShape, parse_parity_name};
 use crate::files::segment::{Mirror, MirrorKind, SegmentLocation, parse_mirror_name};
 use crate::files::{MIRRORS, private_dir};
 use crate::options::Redundancy;
 
-/// Which mirrors are valid.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MirrorValidity {
-    /// A later record has a higher number.
-    pub number: u64,
-    /// By the id of a directory: its mirrors are valid if their segments end no later than this.
-    pub ends: BTreeMap<u64, Position>,
-    /// No flush has reported a record at or after this position as durable. It is the end of a
-    /// segment, or `None` if that is not known.
-    pub durable_limit: Option<Position>,
+/// Where the record was saved.
+#[derive(Debug)]
+pub(crate) struct Saved {
+    pub(crate) is_in_root: bool,
+    /// The ids of the directories that have it.
+    pub(crate) folders: BTreeSet<u64>,
 }
 
 impl MirrorValidity {
-    /// Decodes the content of the file.
-    ///
-    /// # Errors
-    /// `Version` if a later release wrote it, `Corrupt` if it is invalid.
-    pub fn decode(bytes: &[u8]) -> Result<Self> {
-        let validity: Self = envelope::decode(Kind::MirrorValidity, bytes)?;
-        if i64::try_from(validity.number).is_err() {
-            return Err(Error::new(ErrorKind::Corrupt, "the number of the record is too high"));
-        }
-        Ok(validity)
-    }
-
-    /// Returns the position up to which the mirrors in the directory `id` are valid.
-    pub(crate) fn end_of(&self, id: u64) -> Position {
-        self.ends.get(&id).copied().unwrap_or_default()
-    }
-
-    pub(crate) fn includes(&self, found: &SegmentLocation) -> bool {
-        span_of(found).end <= self.end_of(found.directory)
-    }
-
-    /// Voids the mirrors in the directory `id` that have positions from `start` on. Returns true if
-    /// any may have been valid.
-    pub(crate) fn void(&mut self, id: u64, start: Position) -> bool {
-        let is_lower = start < self.end_of(id);
-        if is_lower {
-            self.ends.insert(id, start);
-        }
-        is_lower
-    }
-
-    /// Likewise in all directories, for a log that is changed without its mirrors.
-    pub(crate) fn void_all(&mut self, start: Position) {
-        self.durable_limit = None;
-        for end in self.ends.values_mut() {
-            *end = start.min(*end);
-        }
-    }
-
-    /// Writes the record to the root and to the `folders`, by the ids of their directories. Returns
-    /// the ids of those that have it now.
+    /// Writes the record to the root and to the `folders`, by the ids of their directories.
     ///
     /// # Errors
     /// That of the root, if no folder has it either.
@@ -88,9 +38,8 @@ impl MirrorValidity {
         &mut self,
         directories: &Arc<Directories>,
         folders: &BTreeMap<u64, Option<PathBuf>>,
-    ) -> Result<BTreeSet<u64>> {
-        // A missing directory may have a higher number than the others.
-        self.number = (self.number + 1).max(directories.clock().now_ms().unsigned_abs());
+    ) -> Result<Saved> {
+        self.renumber(directories.clock().now_ms());
         let bytes = envelope::encode(Kind::MirrorValidity, self);
         let drives = directories.drives();
         let mut calls = Vec::new();
@@ -108,10 +57,11 @@ impl MirrorValidity {
         }
         let in_root = save_in_root(directories, &bytes);
         calls.retain(|(_, call)| matches!(call.wait(CALL_LIMIT, || true), Some(Ok(()))));
+        let is_in_root = in_root.is_ok();
         if calls.is_empty() {
             in_root?;
         }
-        Ok(calls.into_iter().map(|(id, _)| id).collect())
+        Ok(Saved { is_in_root, folders: calls.into_iter().map(|(id, _)| id).collect() })
     }
 }
 
@@ -229,6 +179,8 @@ pub fn remove_mirrors(disk: &dyn Disk, dir: &Path) -> Result<()> {
 #[derive(Debug, Default)]
 pub(crate) struct FoundMirrors {
     pub(crate) validity: MirrorValidity,
+    /// True if the root is known to have no such record, and no folder has one.
+    pub(crate) is_first_use: bool,
     /// Also those that are void.
     files: Vec<SegmentLocation>,
     /// The directories that were listed, by id, with their folders.
@@ -252,6 +204,7 @@ impl FoundMirrors {
     pub(crate) fn list(directories: &Directories) -> Result<Self> {
         let mut found = Self::default();
         let in_root = directories.disk.read(&private_dir(&directories.root).join(MIRRORS));
+        found.is_first_use = matches!(in_root, Ok(None));
         let mut records = Vec::from_iter(ok_unless_exhausted(in_root)?.flatten());
         let is_in_root = records.iter().any(|bytes| MirrorValidity::decode(bytes).is_ok());
         let drives = directories.drives();
@@ -269,6 +222,7 @@ impl FoundMirrors {
             found.listed.insert(id, listed.as_ref().map(|(folder, _)| folder.path.clone()));
             if let Some((folder, record)) = listed {
                 found.files.extend(folder.mirrors(directories.segment_len()));
+                found.is_first_use &= record.is_none();
                 records.extend(record);
             }
         }
@@ -287,6 +241,28 @@ impl FoundMirrors {
         validity.save(directories, &self.listed).map(drop)
     }
 
+    /// Saves that the mirrors from `start` on are void in the directories that are read-only or
+    /// were not listed. It writes to `disk`, because the `directories` of a repair cannot.
+    pub(crate) fn void_unwritable(
+        &self,
+        directories: &Directories,
+        disk: &dyn Disk,
+        start: Position,
+    ) -> Result<()> {
+        let mut validity = self.validity.clone();
+        for &id in self.validity.ends.keys() {
+            if !self.listed.contains_key(&id) || !directories.drives().is_writable(id) {
+                validity.void(id, start);
+            }
+        }
+        if validity == self.validity {
+            return Ok(());
+        }
+        validity.renumber(directories.clock().now_ms());
+        let bytes = envelope::encode(Kind::MirrorValidity, &validity);
+        disk.replace(&private_dir(&directories.root).join(MIRRORS), &bytes)
+    }
+
     /// Returns the valid mirrors of a log that was durable up to `flushed`.
     pub(crate) fn valid(&self, directories: &Directories, flushed: Position) -> Vec<Arc<Mirror>> {
         let len = directories.segment_len();
@@ -295,7 +271,9 @@ impl FoundMirrors {
             if has_shape(found, len) && self.validity.includes(found) {
                 let is_partial = MirrorKind::of(&found.path) == Some(MirrorKind::Partial);
                 let end = if is_partial { flushed } else { found.base + len };
-                mirrors.push(Mirror::new(directories.segment(found.clone()), end));
+                let mirror = Mirror::new(directories.segment(found.clone()), end);
+                self.validity.restore_flaw(&mirror);
+                mirrors.push(mirror);
             }
         }
         mirrors
@@ -341,11 +319,6 @@ fn has_other_members(segments: &[SegmentLocation], parity: &Mirror) -> bool {
     count_before(end) - count_before(start) + 1 == parity.members()
 }
 
-/// Returns the [`Mirror::span`] of the mirror that was `found`.
-pub(crate) fn span_of(found: &SegmentLocation) -> Range<Position> {
-    group_of(&found.path).unwrap_or(found.base..found.base + found.len)
-}
-
 /// Returns true if a file has the position and the length of a segment of `len` bytes.
 pub(crate) fn has_shape(found: &SegmentLocation, len: u64) -> bool {
     found.len == len && found.base.get().is_multiple_of(len)
@@ -364,22 +337,4 @@ pub fn check_two_disks(directories: &Directories, without: Option<u64>) -> Resul
     let text = "redundancy needs directories for new segments on two disks";
     let advice = "add a directory on another disk, or set the option redundancy to none";
     Err(Error::new(ErrorKind::Invalid, text).at(&directories.root).with_advice(advice))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A record that cannot be decoded voids all mirrors, so no other test notices a change.
-    #[test]
-    fn the_encoding_is_pinned() {
-        let validity = MirrorValidity {
-            number: 7,
-            ends: [(2, Position::new(9))].into(),
-            durable_limit: Some(Position::new(8)),
-        };
-        let bytes = envelope::encode(Kind::MirrorValidity, &validity);
-        assert_eq!(bytes[..16], *b"SPAN\x15\x01\0\0\0\x06\x07\x01\x02\x09\x01\x08");
-        assert_eq!(MirrorValidity::decode(&bytes).unwrap(), validity);
-    }
 }

@@ -49,6 +49,7 @@ mod stale;
 #[cfg(test)]
 mod tests;
 mod trials;
+mod validity;
 mod watching;
 mod watermarks;
 
@@ -65,7 +66,7 @@ pub use given::{create_root, is_given, select_given};
 pub use history::{History, MAX_GIVEN_VALUES};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
 pub use leftovers::Removal;
-pub use mirrors::{MirrorValidity, check_two_disks, remove_mirrors};
+pub use mirrors::{check_two_disks, remove_mirrors};
 pub use ownership::{check_labels, check_ownership, claim_links, is_labeled_for, lock_directories};
 pub use policy::{OptionChange, Policy};
 pub use queue_calls::QueueCalls;
@@ -78,10 +79,11 @@ pub use root::{
 };
 pub use segment_reserve::remove_segment_reserve;
 pub use space::{Shortage, SpaceSignal};
+pub use validity::MirrorValidity;
 pub use watermarks::SavedWatermarks;
 
 pub(crate) use allocate::Limit;
-pub(crate) use aside::list_aside;
+pub(crate) use aside::{list_aside, set_aside_as};
 pub(crate) use change::ChangeGuard;
 pub(crate) use cut::{
     apply_cuts, cut_missing, drop_applied_cuts, drop_outdated_cuts, exempt_from_cut,
@@ -96,7 +98,7 @@ pub(crate) use manifest::{
     outdate_logged, save_manifests, save_manifests_now, set_manifest_ends, set_manifest_start,
     void_ceilings, with_logged,
 };
-pub(crate) use mirrors::{FoundMirrors, MirrorFolder, has_shape, list_stand_ins, span_of};
+pub(crate) use mirrors::{FoundMirrors, MirrorFolder, has_shape, list_stand_ins};
 pub(crate) use moving::OldFiles;
 pub(crate) use moving::keep_old_mirror;
 pub(crate) use parity::{Extent, ParityFile, STRIPE_BYTES, has_checksum, read_extents, xor};
@@ -108,3 +110,4 @@ pub(crate) use saved::SavedFiles;
 pub(crate) use segment_reserve::SegmentReserve;
 pub(crate) use space::Meter;
 pub(crate) use stale::ValidEnds;
+pub(crate) use validity::span_of;

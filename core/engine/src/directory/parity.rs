@@ -1,4 +1,5 @@
-//! Reads a parity and the members of its group, and computes a missing member (decision 139).
+//! Reads a parity and the members of its group, and computes a missing member
+//! (`docs/design/redundancy.md`).
 //!
 //! One promise is enforced here: **no block is returned unless it has the checksum that it had when
 //! the parity was written.** So a member that has changed, or a second failure, costs only the

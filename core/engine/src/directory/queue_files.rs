@@ -108,7 +108,7 @@ impl<'a> QueueFiles<'a> {
         let directories = self.directories;
         if !directories.drives.offline().is_empty() {
             cut_missing(directories, cut);
-            directories.write_with_reserve(|| directories.persist())?;
+            directories.persist()?;
         }
         self.remove_replaced(inventory)?;
         self.apply_cuts();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::directory::drive::Machine;
-use crate::disk::{Disk, PRIVATE_DIR, is_not_found, lacks_space};
+use crate::disk::{Access, Disk, PRIVATE_DIR, is_not_found, lacks_space};
 use crate::error::Result;
 use crate::files::RESERVE;
 
@@ -49,6 +49,8 @@ impl Reserve {
                     file.sync()?;
                 }
                 file.link(&path)?;
+            } else if let Err(error) = fill_holes(self.machine.disk.as_ref(), &path) {
+                log::debug!("cannot give the reserve for metadata its blocks: {error}");
             }
         }
         self.is_complete.store(true, Ordering::Relaxed);
@@ -83,6 +85,12 @@ impl Reserve {
         }
         outcome
     }
+}
+
+/// Allocates the blocks of a file of the reserve. A copy of the root may have made it sparse.
+fn fill_holes(disk: &dyn Disk, path: &Path) -> Result<()> {
+    let file = disk.open(path, Access::Write)?;
+    if file.overwrites_in_place() && !file.is_reserved() { file.reserve() } else { Ok(()) }
 }
 
 /// Like [`Reserve::write`], for the store at `root` before it is open.

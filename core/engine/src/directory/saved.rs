@@ -1,7 +1,7 @@
 //! The files in which recovery, a truncation or a repair has saved bytes of the store.
 //!
 //! Their names begin with a position. They count as part of the store, and are deleted with the
-//! segment at that position (docs/design/decisions/104-saved-files.md).
+//! segment at that position (`docs/design/retention.md`).
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! The blocks that are reserved for new segments (decision 96).
+//! The blocks that are reserved for new segments (`docs/design/retention.md`).
 //!
 //! Parked messages and unfinished jobs have to move before their segment is deleted, which may take
 //! a new one. While there are any, one file has its blocks, on a disk that takes segments. The file

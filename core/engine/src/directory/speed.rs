@@ -1,4 +1,5 @@
-//! Whether a disk is much slower than its peers (decision 105). Uses no disk, clock or lock.
+//! Whether a disk is much slower than its peers (`docs/design/failing-disks.md`). Uses no disk,
+//! clock or lock.
 //!
 //! Speeds are compared by their *pace*: the time that it takes to make [`TRIAL_BYTES`] durable. A
 //! disk *lags* if most of its latest flushes were slower than any working hard disk. Its peers may

@@ -1,6 +1,6 @@
 //! A view of a disk that counts errors and times flushes. A store uses its root and each of its
 //! directories through one, so no caller has to remember to report a failure. The view of the
-//! root also refuses changes once its path leads elsewhere (decision 106).
+//! root also refuses changes once its path leads elsewhere (`docs/design/failing-disks.md`).
 
 use std::ops::Range;
 use std::path::Path;

@@ -2,7 +2,7 @@
 //!
 //! A plain access to a missing page loads megabytes around it. Asking the system before each
 //! access would cost more than most reads, so its answers are remembered for a short time
-//! (docs/design/decisions/083-reads.md).
+//! (`docs/design/log.md`).
 
 use std::ops::Range;
 use std::sync::OnceLock;

@@ -1,7 +1,7 @@
 //! Knows the bytes of a mapping to which a store causes no page fault.
 //!
 //! A page fault can wait for a disk that hangs, and nothing frees its thread. It occurs at the
-//! first store to a page, and again after each flush of that page (decision 113).
+//! first store to a page, and again after each flush of that page (`docs/design/failing-disks.md`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -2,8 +2,8 @@
 //! those of queues that have lost their files.
 //!
 //! The newest segment comes first, because consumers need it first. A call that needs an older one
-//! takes the same steps itself, for a while (decision 114). Damaged ranges are *skipped*, and
-//! indexed once they are readable (decision 126).
+//! takes the same steps itself, for a while (`docs/design/failing-disks.md`). Damaged ranges are
+//! *skipped*, and indexed once they are readable (`docs/design/damage.md`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,5 +1,5 @@
 //! Tells the remains of a crash, which a cut has to hide, from segments of the log that another
-//! program has put into the same directory since (decision 125).
+//! program has put into the same directory since (`docs/design/damage.md`).
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! Keeps the list of damage in agreement with the log, saves it and reports it (decision 119).
+//! Keeps the list of damage in agreement with the log, saves it and reports it
+//! (`docs/design/damage.md`).
 
 use std::ops::Range;
 use std::path::PathBuf;

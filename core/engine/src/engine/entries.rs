@@ -1,4 +1,5 @@
-//! Compares records with their index entries, and decides which of the two is wrong (decision 121).
+//! Compares records with their index entries, and decides which of the two is wrong
+//! (`docs/design/damage.md`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;

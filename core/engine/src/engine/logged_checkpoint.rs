@@ -1,7 +1,8 @@
 //! Checkpoints in the log, from which a new root continues without reading what precedes them.
 //!
 //! Such a checkpoint is cut into rolled-back messages, which are in no queue. The manifests have
-//! the positions of the latest one, like the master record of ARIES (decision 114).
+//! the positions of the latest one, like the master record of ARIES
+//! (`docs/design/failing-disks.md`).
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! Lets mirrors stand in for the segments of a missing directory (decision 138).
+//! Lets mirrors stand in for the segments of a missing directory (`docs/design/redundancy.md`).
 //!
 //! That changes nothing on disk, so a short outage costs nothing. The log returns to the file when
 //! its directory is back. If no directory can have it any more, the mirror gets its name.
@@ -119,6 +119,10 @@ pub(crate) fn review_directories(engine: &Engine, _change: &ChangeGuard<'_>) -> 
     let is_any_suspect = engine.log.mirrors.has_new_stand_ins.swap(false, Ordering::AcqRel);
     let returned = review_folders(&engine.log);
     let mut rows = engine.directories.registry().directories;
+    // It may have gone since, and the flag no longer says so.
+    for row in rows.iter().filter(|row| row.is_missing()) {
+        MirrorGuard::new(&engine.log).unlist(row.id);
+    }
     rows.retain(|row| {
         is_any_suspect && !row.is_missing() || returned.iter().any(|one| one.id == row.id)
     });
@@ -138,7 +142,9 @@ fn promote_stand_ins(engine: &Engine) {
     let log = &engine.log;
     let rows = engine.directories.registry().directories;
     let is_known = |row: &Directory| row.is_online() && MirrorGuard::new(log).is_listed(row.id);
-    if log.status.is(LogState::EndMissing) || !rows.iter().all(is_known) {
+    // The directory of a new stand-in may be back already.
+    let is_reviewed = !log.mirrors.has_new_stand_ins.load(Ordering::Acquire);
+    if log.status.is(LogState::EndMissing) || !is_reviewed || !rows.iter().all(is_known) {
         return;
     }
     let snapshot = log.snapshot();

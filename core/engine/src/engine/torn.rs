@@ -1,4 +1,5 @@
-//! Takes back the prefix of a segment, and gives up the messages that it has lost (decision 118).
+//! Takes back the prefix of a segment, and gives up the messages that it has lost
+//! (`docs/design/failing-disks.md`).
 
 use std::ops::Range;
 use std::slice;
@@ -11,7 +12,9 @@ use crate::base::offsets::Position;
 use crate::error::Result;
 use crate::files::segment::{Prefix, PrefixState};
 use crate::index::checkpoint::MissingRange;
-use crate::log::{BadSectors, DamageCause, LogState, OldFile, complete_prefix, use_old_file};
+use crate::log::{
+    BadSectors, DamageCause, LogState, MirrorGuard, OldFile, complete_prefix, use_old_file,
+};
 
 /// Copies `prefix` from its old file. Returns false if no directory has that, or if it is
 /// only read from there because of its bad sectors. Requires: the directories do not change
@@ -31,7 +34,9 @@ pub(crate) fn take_back_prefix(
             return Ok(false);
         }
     }
-    let Some(old) = OldFile::find(&engine.directories, &snapshot, prefix)? else {
+    let log = &engine.log;
+    let is_unflushed = log.mirrors.is_used() && MirrorGuard::new(log).is_unflushed(prefix);
+    let Some(old) = OldFile::find(&engine.directories, &snapshot, prefix, is_unflushed)? else {
         return Ok(false);
     };
     if !old.torn.is_empty() {

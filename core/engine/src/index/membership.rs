@@ -1,5 +1,5 @@
 //! Asks the indexes whether the log has had a record. This decides between files that claim the
-//! same part of the log (decision 125).
+//! same part of the log (`docs/design/damage.md`).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! Keeps upper bounds for the end of the log and of its queues in the root, so that recovery can
-//! continue after them if the last segments are missing (decision 112).
+//! continue after them if the last segments are missing (`docs/design/failing-disks.md`).
 //!
 //! A ceiling is written before a record needs it, and is durable before that record counts as
 //! durable. It is a few seconds ahead of its queue, so most appends and flushes do neither.

@@ -1,4 +1,4 @@
-//! The list of the damaged ranges of the log (decision 119).
+//! The list of the damaged ranges of the log (`docs/design/damage.md`).
 //!
 //! A caller that fails to read a record only *suspects* it: its index entry may be wrong, or the
 //! error may pass. `examine.rs` reads the bytes again, and lists or clears a range. It reads only

@@ -1,4 +1,5 @@
-//! The records that `flushed` has passed although they are not durable (decision 118).
+//! The records that `flushed` has passed although they are not durable
+//! (`docs/design/failing-disks.md`).
 //!
 //! Their disk died before their flush, and did not return them for a copy. To most code they are
 //! like any others on that disk. Whoever promises that certain records are durable, or gives up

@@ -99,8 +99,9 @@ pub(crate) use failover::directories_beside_mirrors;
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
 pub(crate) use healed::{overwrite, replace_prefix, switch_to};
 pub(crate) use mirrors::{
-    MirrorGuard, Mirrors, NewParity, OpenMirror, Room, adopt_mirror, best_target, create_mirror,
-    discard_mirrors, no_room_for_copy, open_mirrors, review_folders, update_mirrors,
+    MirrorGuard, Mirrors, NewParity, OpenMirror, ParityFlush, Room, adopt_mirror, best_target,
+    create_mirror, discard_mirrors, has_unmirrored_records, no_room_for_copy, open_mirrors,
+    review_folders, update_mirrors,
 };
 pub(crate) use prefix::{OldFile, renew_placeholder, write_placeholder};
 pub(crate) use recover::{end_of_written, lacks_only_head};

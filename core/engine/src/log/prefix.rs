@@ -5,7 +5,7 @@
 //! place, and its marker is overwritten last: a crash leaves the gap, or the whole segment.
 //!
 //! If the prefix has records that were never flushed, the old file may return *torn*. The range
-//! from its first missing record on then keeps fillers for good (decision 118).
+//! from its first missing record on then keeps fillers for good (`docs/design/failing-disks.md`).
 //!
 //! An old file with a bad sector stays in use until it is healed, or an operator gives it up.
 
@@ -22,7 +22,6 @@ use crate::log::examine::Examiner;
 use crate::log::fill::{MIN_FILLER_BYTES, filler, stamped_filler};
 use crate::log::recover::{CHUNK_BYTES, Scan, search};
 use crate::log::{DamageCause, DamagedRange, Log, SPOILED_HEAD, Sectors};
-use crate::options::Redundancy;
 use crate::record::{Content, MessageView, PADDING_BYTES, Stamp, padding};
 
 /// The usual length of a filler. Even the last one stays below RocketMQ's limit for a message.
@@ -119,11 +118,13 @@ pub(crate) struct OldFile {
 
 impl OldFile {
     /// Reads the `prefix` that `copy` lacks, so that its fillers stay valid while the old disk
-    /// fails. Returns `None` if no directory has it, and no mirror in `segments` has.
+    /// fails. Returns `None` if no directory has it, and no mirror in `segments` has. A prefix that
+    /// `is_unflushed` is not awaited.
     pub(crate) fn find(
         directories: &Arc<Directories>,
         segments: &SegmentList,
         prefix: &Prefix,
+        is_unflushed: bool,
     ) -> Result<Option<Self>> {
         let copy = segments.find(prefix.range.start).expect("a prefix has a segment");
         let found = Self::find_file(directories, copy, prefix);
@@ -137,9 +138,7 @@ impl OldFile {
                 return Ok(Some(Self { mirror, ..Self::new(None, prefix.unflushed()) }));
             }
         }
-        // Its first flush would have created the mirror.
-        let has_redundancy = directories.policy().redundancy != Redundancy::None;
-        if has_redundancy && prefix.may_lack_file() && !prefix.is_lost() {
+        if is_unflushed {
             let found = ok_unless_exhausted(found)?.flatten();
             return Ok(found.or_else(|| Some(Self::new(None, prefix.range.clone()))));
         }

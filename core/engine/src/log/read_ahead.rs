@@ -1,4 +1,4 @@
-//! Lets all disks work for a scan, which reads one segment at a time (decision 131).
+//! Lets all disks work for a scan, which reads one segment at a time (`docs/design/damage.md`).
 //!
 //! The next segment of each disk is requested into the page cache, at the rate that completes it
 //! when the scan arrives. So with N disks, each supplies an Nth of what the scan consumes.

@@ -30,7 +30,7 @@ const PATIENCE_MS: i64 = 3000;
 /// If more than one in so many bytes of a segment are unreadable, its disk fails as a whole.
 const BAD_SHARE: u64 = 8;
 
-/// What a move does about sectors that stay unreadable (decision 119).
+/// What a move does about sectors that stay unreadable (`docs/design/damage.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BadSectors {
     /// It fails.

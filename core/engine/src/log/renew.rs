@@ -1,4 +1,4 @@
-//! Replaces a segment that has bad sectors, before its log is opened (decision 127).
+//! Replaces a segment that has bad sectors, before its log is opened (`docs/design/damage.md`).
 //!
 //! The log could neither flush an unfinished one again nor append beside the sector, and there may
 //! be no other directory to continue in.

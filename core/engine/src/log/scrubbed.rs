@@ -1,4 +1,5 @@
-//! What the scrub shares with readers, reports and the file of the list of damage (decision 121).
+//! What the scrub shares with readers, reports and the file of the list of damage
+//! (`docs/design/damage.md`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;

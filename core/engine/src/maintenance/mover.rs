@@ -717,6 +717,8 @@ impl Mover {
             schedule.moved_segments += 1;
             schedule.moved_bytes += planned.len_bytes;
             schedule.blocked = None;
+            // Its new disk may have another member of its group.
+            schedule.is_outdated |= is_mirror(&copy.source) && schedule.required.is_empty();
         }
         drop(relocation);
         engine.probe();

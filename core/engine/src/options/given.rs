@@ -9,7 +9,7 @@ use super::value::OptionKind;
 /// The name of an option and its value as text.
 pub type Setting = (String, String);
 
-/// The call that gives saved options (decision 93).
+/// The call that gives saved options (`docs/design/directories.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// A program opens a store or queue. It gives the same values at each start.

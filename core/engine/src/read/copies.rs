@@ -1,6 +1,6 @@
 //! Messages that outlive their segments. A *copy* is a record of [`MOVED_TOPIC`] whose body is the
 //! whole record of another message. It is in no queue or key lookup of that message's topic, so
-//! only a caller that knows its offset finds it (decision 99).
+//! only a caller that knows its offset finds it (`docs/design/jobs.md`).
 
 use crate::base::bytes;
 use crate::base::offsets::{Position, QueueOffset};

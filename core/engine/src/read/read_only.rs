@@ -5,7 +5,7 @@
 //! watermarks, which the writer updates before it deletes a file.
 //!
 //! A mapping keeps the space of a deleted file, so the reader releases the mappings of deleted
-//! segments, and all that it no longer uses (docs/design/decisions/095-readers-let-go.md).
+//! segments, and all that it no longer uses (`docs/design/retention.md`).
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;

@@ -1,6 +1,6 @@
 //! Opens a long log without reading all of it, although the files of some queues are missing or
-//! corrupt (decision 132). A writer backfills those queues, and a reader rebuilds each one in
-//! memory when it is first used.
+//! corrupt (`docs/design/indexes.md`). A writer backfills those queues, and a reader rebuilds each
+//! one in memory when it is first used.
 
 use std::collections::BTreeSet;
 

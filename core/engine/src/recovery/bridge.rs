@@ -1,7 +1,8 @@
 //! Continues a log after a crash although records since its last checkpoint are offline.
 //!
 //! The ceilings show which positions and offsets those records may have. The log continues after
-//! them, and the queues get placeholders. `engine/bridges.rs` replaces these later (decision 112).
+//! them, and the queues get placeholders. `engine/bridges.rs` replaces these later
+//! (`docs/design/failing-disks.md`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -81,7 +82,7 @@ impl Bridge {
     /// # Errors
     /// `Offline` if the bridge would be too short or too long.
     pub(super) fn finish(&mut self, survey: &Survey, end: Position) -> Result<Position> {
-        // A segment without a padding ends the log: see decision 109.
+        // A segment without a padding ends the log: see `docs/design/failing-disks.md`.
         if survey.snapshot.find(end).is_some() {
             self.gaps.retain(|gap| gap.end <= end);
         }

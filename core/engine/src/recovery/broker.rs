@@ -1,5 +1,5 @@
 //! Derives an offset table from the files of a RocketMQ broker, which writes none. Like the broker
-//! itself, an opening then reads only the last segments (decision 129).
+//! itself, an opening then reads only the last segments (`docs/design/indexes.md`).
 //!
 //! The consume queues are compared with those segments first. If anything is unusual, they are
 //! rebuilt from the whole log.

@@ -1,5 +1,5 @@
 //! Has the indexes decide about the segment files that the saved state cannot place: those that a
-//! cut hides, and two with different records for one position (decision 125).
+//! cut hides, and two with different records for one position (`docs/design/damage.md`).
 
 use super::keys::key_storage;
 use super::survey::Survey;

@@ -1,4 +1,5 @@
-//! Opens the log of a node without the segments that it fetches from its peers (decision 124).
+//! Opens the log of a node without the segments that it fetches from its peers
+//! (`docs/design/replication.md`).
 //!
 //! All its gaps are then below the watermark `acknowledged`, where no byte changes any more. The
 //! queues end at the first gap after the checkpoint, and the index step continues once that is

@@ -1,4 +1,5 @@
-//! Opens the log of a node with the corrupt records that it fetches from its peers (decision 124).
+//! Opens the log of a node with the corrupt records that it fetches from its peers
+//! (`docs/design/replication.md`).
 //!
 //! A truncation would delete the valid records after them, which other nodes may need. So they are
 //! treated like gaps: the queues end at the first one, and continue once that is healed.

@@ -1,16 +1,18 @@
-//! The part of an opening that takes from the mirrors what the segments lack (decision 138).
+//! The part of an opening that takes from the mirrors what the segments lack
+//! (`docs/design/redundancy.md`).
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::directory::{cut_missing, set_aside};
+use crate::directory::{cut_missing, set_aside, set_aside_as};
 use crate::disk::slots::Slots;
-use crate::disk::{is_device_error, ok_unless_exhausted};
+use crate::disk::{Access, File, is_device_error, ok_unless_exhausted, parent_of};
 use crate::error::Result;
 use crate::files::segment::name::segment_name;
 use crate::files::segment::{Mirror, Segment, SegmentList, is_mirror};
 use crate::log::{Scan, StopReason};
-use crate::options::OnDamage;
+use crate::options::{OnDamage, Role};
 use crate::record::PADDING_BYTES;
 use crate::recovery::survey::{Survey, why_all_are_needed};
 
@@ -61,8 +63,7 @@ fn set_files_aside(survey: &Survey, base: Position) -> Result<bool> {
 /// Returns the bases of the segments that cannot be read where the opening looks for the end.
 fn unreadable_segments(survey: &Survey) -> Vec<Position> {
     let mut unreadable = Vec::new();
-    let checkpoint = survey.offset_table.as_ref().and_then(|table| table.last);
-    let from = checkpoint.map_or(Position::MAX_STORED, |(last, _)| last).min(replay_start(survey));
+    let from = last_indexed(survey).unwrap_or(Position::MAX_STORED).min(replay_start(survey));
     for segment in survey.snapshot.overlapping(from..Position::MAX_STORED) {
         let has_prefix = survey.snapshot.prefix_at(segment.base()).is_some();
         let mut scan =
@@ -135,8 +136,14 @@ pub(super) fn complete_from_mirrors(survey: &Survey) -> Result<bool> {
         promote(survey, mirror)?;
         return Ok(true);
     }
+    ok_unless_exhausted(heal_last_indexed(survey))?;
     if survey.clean {
         return Ok(false);
+    }
+    if let Some(limit) = limit
+        && set_later_files_aside(survey, first_without_file(survey, limit))?
+    {
+        return Ok(true);
     }
     let Some(end) = ok_unless_exhausted(merge_records(survey))? else { return Ok(false) };
     let is_next = partial.first().is_some_and(|mirror| mirror.file.end() <= end);
@@ -151,6 +158,22 @@ pub(super) fn complete_from_mirrors(survey: &Survey) -> Result<bool> {
         return create_next(survey, end);
     }
     Ok(false)
+}
+
+/// Sets the segments after a `gap` aside, last first. Returns true if there were any. Requires:
+/// they have no durable record.
+fn set_later_files_aside(survey: &Survey, gap: Position) -> Result<bool> {
+    let mut has_changed = false;
+    for segment in survey.snapshot.overlapping(gap..Position::MAX_STORED).iter().rev() {
+        if is_mirror(segment) {
+            break;
+        }
+        if ok_unless_exhausted(set_files_aside(survey, segment.base()))? != Some(true) {
+            break;
+        }
+        has_changed = true;
+    }
+    Ok(has_changed)
 }
 
 /// Returns the first base from `base` on whose segment has no file.
@@ -183,7 +206,10 @@ fn partial_mirrors(survey: &Survey) -> Vec<Arc<Mirror>> {
     let mut mirrors = survey.snapshot.mirrors().to_vec();
     mirrors.retain(|mirror| {
         let file = &mirror.file;
-        !mirror.is_complete() && survey.flushed() < file.end() && !registry.is_given_up(file.base())
+        !mirror.is_complete()
+            && survey.directories.drives().is_writable(file.directory())
+            && survey.flushed() < file.end()
+            && !registry.is_given_up(file.base())
     });
     mirrors
 }
@@ -253,6 +279,25 @@ fn replay_start(survey: &Survey) -> Position {
     from.max(survey.first_base())
 }
 
+/// Returns the position of the last record of the checkpoint, which the opening checks.
+fn last_indexed(survey: &Survey) -> Option<Position> {
+    Some(survey.offset_table.as_ref()?.last?.0)
+}
+
+/// Overwrites that record by the one of a mirror, if it is invalid.
+fn heal_last_indexed(survey: &Survey) -> Result<()> {
+    let Some(position) = last_indexed(survey) else { return Ok(()) };
+    if !survey.snapshot.find(position).is_some_and(|segment| segment.is_writable()) {
+        return Ok(());
+    }
+    let mut scan = Scan::new(survey.snapshot.clone(), position);
+    scan.step(1, &mut |_| Ok(()))?;
+    if scan.position() == position && can_heal(survey, position) {
+        heal_in_place(survey, &(position..position + 1))?;
+    }
+    Ok(())
+}
+
 /// Overwrites the invalid records since the last checkpoint by those of the mirrors, and returns
 /// the end of the valid ones. Nothing is flushed: the mirrors keep them until the log has been.
 fn merge_records(survey: &Survey) -> Result<Position> {
@@ -267,7 +312,7 @@ fn merge_records(survey: &Survey) -> Result<Position> {
         };
         let before = position;
         for mirror in survey.snapshot.mirrors_at(position) {
-            position = copy_records(&mirror.file, segment, position)?;
+            position = copy_records(&mirror.file, segment.file()?.as_ref(), position)?;
             if position > before {
                 break;
             }
@@ -279,7 +324,7 @@ fn merge_records(survey: &Survey) -> Result<Position> {
 }
 
 /// Copies some of the valid records of `mirror` from `start` on, and returns their end.
-fn copy_records(mirror: &Arc<Segment>, segment: &Segment, start: Position) -> Result<Position> {
+fn copy_records(mirror: &Arc<Segment>, target: &dyn File, start: Position) -> Result<Position> {
     let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(mirror)]), start);
     let mut records_end = start;
     let scanned = scan.step(CHUNK_BYTES, &mut |view| {
@@ -290,7 +335,65 @@ fn copy_records(mirror: &Arc<Segment>, segment: &Segment, start: Position) -> Re
     let end = scan.position().min(records_end + PADDING_BYTES);
     if start < end {
         let bytes = start - mirror.base()..end - mirror.base();
-        segment.file()?.write_at(bytes.start, &mirror.map()?.read_chunk(bytes)?)?;
+        target.write_at(bytes.start, &mirror.map()?.read_chunk(bytes)?)?;
     }
     Ok(scan.position())
+}
+
+/// Takes the mirrors and parities of some `ranges` out of use, before a repair overwrites these.
+/// Requires: the log reads none of those parities.
+///
+/// # Errors
+/// Any error of a disk.
+pub fn remove_mirrors_of(survey: &Survey, ranges: &[Range<Position>]) -> Result<()> {
+    let Some(found) = &survey.mirrors else { return Ok(()) };
+    let Some(start) = ranges.iter().map(|range| range.start).min() else { return Ok(()) };
+    let disk = survey.disk.as_ref();
+    found.void_unwritable(&survey.directories, disk, start)?;
+    let registry = survey.directories.registry();
+    for mirror in ranges.iter().flat_map(|range| survey.snapshot.mirrors_in(range)) {
+        let path = mirror.stored_path();
+        let row = registry.find(mirror.file.directory()).filter(|row| row.role != Role::ReadOnly);
+        let Some(row) = row.filter(|_| !survey.snapshot.depends_on(mirror)) else { continue };
+        if disk.stat(path)?.is_none() {
+            continue;
+        }
+        if mirror.is_computed() {
+            disk.remove(path)?;
+            disk.sync_dir(parent_of(path))?;
+        } else {
+            // The healer may still find later records of a range there.
+            set_aside_as(disk, path, &row.path.join(segment_name(mirror.file.base())))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if a mirror has the record at `position`, and its segment has a file of its own.
+#[must_use]
+pub fn can_heal(survey: &Survey, position: Position) -> bool {
+    let snapshot = &survey.snapshot;
+    snapshot.find(position).is_some_and(|segment| !is_mirror(segment))
+        && snapshot.prefix_at(position).is_none()
+        && snapshot.mirrors_at(position).iter().any(|mirror| mirror.has_record_at(position))
+}
+
+/// Overwrites the first records of `range` durably with those of a mirror, as far as one has them.
+///
+/// # Errors
+/// Any error of a disk.
+pub fn heal_in_place(survey: &Survey, range: &Range<Position>) -> Result<()> {
+    let Some(segment) = survey.snapshot.find(range.start) else { return Ok(()) };
+    let file = survey.disk.open(segment.path(), Access::Write)?;
+    let mut position = range.start;
+    for mirror in survey.snapshot.mirrors_at(position) {
+        while position < range.end.min(segment.end()) {
+            let end = copy_records(&mirror.file, file.as_ref(), position)?;
+            if end == position {
+                break;
+            }
+            position = end;
+        }
+    }
+    file.sync()
 }

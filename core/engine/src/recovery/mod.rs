@@ -26,6 +26,7 @@ mod skipped;
 mod survey;
 mod unwritten;
 
+pub use mirrors::{can_heal, heal_in_place, remove_mirrors_of};
 pub use open::{Opened, open, open_with_gaps, unique_ids};
 pub use renewal::{can_finish_move, can_renew, finish_move, renew};
 pub use rewind::Rewind;

@@ -57,8 +57,8 @@ use crate::index::key_index::KeyIndex;
 use crate::index::missing::Losses;
 use crate::log::{
     DamageCause, DamagedRange, Log, LogState, MirrorGuard, Recovered, Status, Stuck,
-    WatermarksFile, WritePath, decode_damage, open_mirrors, resize, salvage,
-    truncate_where_possible,
+    WatermarksFile, WritePath, decode_damage, has_unmirrored_records, open_mirrors, resize,
+    salvage, truncate_where_possible,
 };
 use crate::options::{Durability, OnDamage, Options, Redundancy};
 use crate::read::retry_reading;
@@ -406,7 +406,7 @@ impl Survey {
         is_whole: &mut bool,
         load: &dyn Fn(&Arc<Engine>) -> Result<T>,
     ) -> Result<Opened<T>> {
-        let is_first_use = self.mirrors.as_ref().is_some_and(|found| found.validity.number == 0);
+        let is_first_use = self.mirrors.as_ref().is_some_and(|found| found.is_first_use);
         if is_first_use && self.options.redundancy != Redundancy::None && !self.options.read_only {
             check_two_disks(&self.directories, None)?;
         }
@@ -759,6 +759,7 @@ impl Survey {
         self.check_end(report.end)?;
         let disk = Arc::clone(&self.disk);
         let directories = Arc::clone(&self.directories);
+        // It may have new cuts.
         directories.persist()?;
         directories.options().save_policy()?;
         let drives = directories.drives();
@@ -865,6 +866,11 @@ fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> R
     }
     if log.has_suspect_tail() || log.write_path() == WritePath::Staged || log.acks.are_required() {
         log.flush_to(log.appended())?;
+    } else if !is_read_only
+        && has_unmirrored_records(log)
+        && let Err(error) = log.flush_to(log.appended())
+    {
+        log::warn!("cannot give the last records a mirror yet: {error}");
     }
     forget_truncated(engine)?;
     give_up_torn(engine);

@@ -41,7 +41,10 @@ pub(super) fn complete_prefixes(survey: &Survey, save: &SaveRegistry<'_>) -> boo
 /// Copies one prefix unless it has a bad sector, and returns its old file.
 fn complete(survey: &Survey, prefix: &Prefix, save: &SaveRegistry<'_>) -> Result<Option<OldFile>> {
     let copy = survey.snapshot.find(prefix.range.start).expect("a prefix has a segment");
-    let Some(old) = OldFile::find(&survey.directories, &survey.snapshot, prefix)? else {
+    let is_unflushed =
+        survey.mirrors.as_ref().is_some_and(|found| found.validity.is_unflushed(prefix));
+    let found = OldFile::find(&survey.directories, &survey.snapshot, prefix, is_unflushed)?;
+    let Some(old) = found else {
         return Ok(None);
     };
     let torn = old.torn.start.get()..old.torn.end.get();

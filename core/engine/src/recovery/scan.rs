@@ -145,14 +145,19 @@ impl Survey {
             return false;
         }
         let start = self.first_base();
-        if let Some(gap) = self.snapshot.gaps().last()
+        // Mirrors may stand in for all that a missing directory has.
+        let is_awaited = |gap: &&Range<Position>| self.mirrors.is_none() || !self.is_lost(gap);
+        if let Some(gap) = self.snapshot.gaps().iter().rfind(is_awaited)
             && restored.unwrap_or(start) < gap.end
         {
             return true;
         }
         // They may also need the segments before the first one.
         let Some(saved) = &self.watermarks else { return false };
-        restored.is_none_or(|position| position < start) && saved.start < start
+        let before = saved.start..start;
+        restored.is_none_or(|position| position < start)
+            && !before.is_empty()
+            && is_awaited(&&before)
     }
 
     /// Reads the log from the position of `scan` to its end, and completes the queues as far as it

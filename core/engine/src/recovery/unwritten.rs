@@ -1,5 +1,5 @@
 //! Opens a store in which the entries of some queues could not be written, for example on a full
-//! root. The log is read from the first of their records (decision 134).
+//! root. The log is read from the first of their records (`docs/design/indexes.md`).
 
 use std::collections::BTreeMap;
 

@@ -133,7 +133,7 @@ impl Session {
 }
 
 /// Returns the algorithms. The default provider of the process belongs to the host.
-#[allow(deprecated, reason = "it lacks post-quantum key exchange; see decision 49")]
+#[allow(deprecated, reason = "it lacks post-quantum key exchange; see docs/design/languages.md")]
 pub fn provider() -> Arc<CryptoProvider> {
     rustls::crypto::ring::default_provider().into()
 }

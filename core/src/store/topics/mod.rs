@@ -1,4 +1,4 @@
-//! The limits of topics: a retention and a quota (decision 101).
+//! The limits of topics: a retention and a quota (`docs/design/retention.md`).
 //!
 //! The journal has the limits, and how far each queue has expired. Nothing is saved about the bytes
 //! of a topic: they follow from its index entries, its cursors and its parked messages.

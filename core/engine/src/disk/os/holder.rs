@@ -1,4 +1,5 @@
-//! The *holder* of a segment directory: the one root whose store may write to it (decision 4).
+//! The *holder* of a segment directory: the one root whose store may write to it
+//! (`docs/design/directories.md`).
 //!
 //! A process that has opened a directory can lock it, even after it has lost the permission. So the
 //! directory names its holder in an attribute, which that process cannot change. The holder may

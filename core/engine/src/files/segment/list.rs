@@ -82,7 +82,8 @@ impl SegmentList {
     }
 
     /// Returns the mirrors that have a position in `range`.
-    pub(crate) fn mirrors_in(&self, range: &Range<Position>) -> &[Arc<Mirror>] {
+    #[must_use]
+    pub fn mirrors_in(&self, range: &Range<Position>) -> &[Arc<Mirror>] {
         let mirrors = self.mirrors();
         let later = &mirrors[mirrors.partition_point(|one| one.file.end() <= range.start)..];
         &later[..later.partition_point(|one| one.file.base() < range.end)]
@@ -105,7 +106,8 @@ impl SegmentList {
     }
 
     /// Returns true if the log reads `mirror`, or another one that its parity yields.
-    pub(crate) fn depends_on(&self, mirror: &Mirror) -> bool {
+    #[must_use]
+    pub fn depends_on(&self, mirror: &Mirror) -> bool {
         self.mirrors_like(mirror).any(|one| self.is_standing_in(one))
     }
 
@@ -179,11 +181,11 @@ impl SegmentList {
     /// Replaces the segment that has the same base as `copy`. Returns false if there is none.
     pub(crate) fn replace(&mut self, copy: &Arc<Segment>) -> bool {
         let segments = &mut self.parts_mut().segments;
-        let Some(at) = segments.iter().position(|segment| segment.base() == copy.base()) else {
+        let Ok(at) = segments.binary_search_by_key(&copy.base(), |segment| segment.base()) else {
             return false;
         };
+        assert_eq!(segments[at].end(), copy.end(), "a copy covers the same range");
         segments[at] = Arc::clone(copy);
-        assert_ordered(segments);
         true
     }
 

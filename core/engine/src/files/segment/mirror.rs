@@ -1,4 +1,5 @@
-//! The mirror of a segment: a second file with its bytes, on another disk (decision 138).
+//! The mirror of a segment: a second file with its bytes, on another disk
+//! (`docs/design/redundancy.md`).
 
 use std::ops::Range;
 use std::path::Path;
@@ -106,7 +107,7 @@ impl Mirror {
 
     /// Returns true if a valid record begins at `position`, which is within its segment.
     #[must_use]
-    pub fn has_record_at(&self, position: Position) -> bool {
+    pub(crate) fn has_record_at(&self, position: Position) -> bool {
         let Ok(map) = self.file.map() else { return false };
         let rest = position - self.file.base()..self.file.len_bytes();
         let mut buffer = RecordBuffer::default();

@@ -3,7 +3,7 @@
 //!
 //! [`Queues`] has all queues of a store. A [`ConsumeQueue`] is an array of [`IndexEntry`]: the
 //! older entries are in [`EntryFiles`], the newest ones in memory. Live indexing and recovery apply
-//! records with the same function. Decision 80 explains what keeps many queues cheap.
+//! records with the same function. `docs/design/indexes.md` explains what keeps many queues cheap.
 
 mod entry;
 mod expired;

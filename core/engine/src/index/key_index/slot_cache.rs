@@ -1,4 +1,5 @@
-//! The slots of the file that receives a fast stream of entries, in memory (decision 130).
+//! The slots of the file that receives a fast stream of entries, in memory
+//! (`docs/design/indexes.md`).
 //!
 //! Each entry changes a random slot. In the page cache, all their pages would always be dirty, and
 //! a system that is short of memory would write them again and again.

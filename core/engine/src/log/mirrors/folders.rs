@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::guard::{MirrorGuard, lacks_records};
+use super::guard::{MirrorGuard, is_on, lacks_records, limit_for};
 use super::state::OpenMirror;
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
@@ -13,13 +13,12 @@ use crate::directory::{
     FoundMirrors, MirrorFolder, has_shape, keep_old_mirror, remove_mirrors, remove_unnamed_files,
     span_of,
 };
-use crate::disk::Access;
+use crate::disk::{Access, File, parent_of};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::stored_path;
-use crate::files::segment::{Mirror, MirrorKind, SegmentLocation};
+use crate::files::segment::{Mirror, MirrorKind, Segment, SegmentLocation};
 use crate::log::prefix::end_of_records;
 use crate::log::{Log, LogState};
-use crate::options::Redundancy;
 
 /// Continues with the mirrors that an opening has `found`, whose log was known to be durable up to
 /// `flushed`. Requires: nothing was appended yet.
@@ -29,10 +28,15 @@ pub(crate) fn open_mirrors(log: &Log, found: FoundMirrors, flushed: Position) {
     // The opening may have voided some.
     guard.state.is_unsaved = !guard.state.validity.ends.is_empty();
     let end = log.appended();
-    let limit = guard.state.validity.durable_limit.unwrap_or(end);
-    log.mirrors.inherited_end.get_or_init(|| end.min(limit));
+    let saved_limit = guard.state.validity.durable_limit;
+    log.mirrors.inherited_end.get_or_init(|| saved_limit.map_or(end, |limit| limit.min(end)));
     let knows_end = !log.status.is(LogState::EndMissing);
     let durable = flushed.min(end);
+    let limit = limit_for(log, end);
+    // The disk of the first records may die before their flush. The log may have become shorter.
+    if saved_limit.is_none_or(|saved| limit < saved) && knows_end && is_on(log) {
+        guard.state.is_unsaved |= guard.state.validity.set_limit(Some(limit), end);
+    }
     for id in guard.state.validity.ends.clone().into_keys() {
         if knows_end && !found.listed.contains_key(&id) {
             guard.void(id, durable);
@@ -49,6 +53,9 @@ pub(crate) fn open_mirrors(log: &Log, found: FoundMirrors, flushed: Position) {
             guard.set_aside(mirror);
         } else if reaches_end && is_past_end {
             guard.discard(mirror);
+        } else if !mirror.is_complete() && has_segment && file.end() <= durable {
+            // The log has passed its segment without a flush, as before an abandoned range.
+            guard.discard(mirror);
         } else if !mirror.is_complete() && has_segment {
             match reopen(log, mirror, durable) {
                 Ok(open) => guard.state.open.push(open),
@@ -59,6 +66,20 @@ pub(crate) fn open_mirrors(log: &Log, found: FoundMirrors, flushed: Position) {
             }
         }
     }
+}
+
+/// Returns true if a segment has no sound mirror on another disk, although an earlier process may
+/// have reported its records as durable after its last saved flush. The store would seem protected.
+pub(crate) fn has_unmirrored_records(log: &Log) -> bool {
+    let Some(&end) = log.mirrors.inherited_end.get().filter(|_| is_on(log)) else { return false };
+    let snapshot = log.snapshot();
+    let registry = log.directories.registry();
+    let disk_of = |file: &Segment| registry.find(file.directory()).map(Directory::disk);
+    let mut segments = snapshot.overlapping(log.flushed()..end).iter();
+    segments.any(|segment| {
+        let mut mirrors = snapshot.mirrors_at(segment.base()).iter();
+        mirrors.all(|mirror| mirror.is_flawed() || disk_of(&mirror.file) == disk_of(segment))
+    })
 }
 
 /// Opens a partial mirror for writing, without the bytes after the end of the log. Those after
@@ -74,25 +95,37 @@ fn reopen(log: &Log, mirror: &Arc<Mirror>, durable: Position) -> Result<OpenMirr
     let folder = path.parent().expect("a mirror is in a folder").to_owned();
     let rest = log.appended().clamp(range.start, range.end) - range.start;
     let disk = drives.disk_of(directory);
-    let file = drives.call(directory, move || {
+    let trusted = durable.clamp(range.start, range.end) - range.start;
+    let (file, is_current) = drives.call(directory, move || {
         let file = disk.open(&path, Access::Write)?;
         if rest < file.len_bytes() {
             file.zero(rest, file.len_bytes())?;
         }
         file.sync()?;
-        Ok(file)
+        let is_current = has_record_end(file.as_ref(), trusted)?;
+        Ok((file, is_current))
     })?;
-    let copied = durable.clamp(range.start, range.end);
+    // The file may be an older copy, as from a snapshot of its disk.
+    let copied = if is_current { range.start + trusted } else { range.start };
     let inherited = copied..range.start + rest;
     mirror.set_end(end_of_records(&log.directories, &mirror.file, inherited)?);
     let named = Some(Arc::clone(mirror));
     Ok(OpenMirror { range, directory, folder, file, copied, named, running: None })
 }
 
+/// Returns false if no record of `file` ends at the offset `end`, unless that is its start.
+fn has_record_end(file: &dyn File, end: u64) -> Result<bool> {
+    // A record ends with its properties, or with its topic and two zeros.
+    let mut last = [0; 4];
+    let Some(at) = end.checked_sub(last.len() as u64) else { return Ok(true) };
+    file.read_at(at, &mut last)?;
+    Ok(last != [0; 4])
+}
+
 /// Lists the directories whose mirrors are not known, removes those that are void, and prepares
 /// each directory for new ones. Returns the directories that were not known before.
 pub(crate) fn review_folders(log: &Log) -> Vec<Directory> {
-    let is_on = log.directories.policy().redundancy != Redundancy::None;
+    let is_on = is_on(log);
     let mut returned = Vec::new();
     let mut emptied = Vec::new();
     for row in log.directories.registry().directories {
@@ -103,7 +136,10 @@ pub(crate) fn review_folders(log: &Log) -> Vec<Directory> {
         let folder = guard.state.listed.get(&row.id).cloned();
         let is_due = match &folder {
             None => true,
-            Some(_) if is_on => row.is_writer() && guard.folder_for_new(row.id).is_none(),
+            // Each attempt writes to all disks, and a full one would fail again.
+            Some(_) if is_on => {
+                row.is_writer() && row.fits_segment() && guard.folder_for_new(row.id).is_none()
+            }
             Some(path) => path.is_some() && !log.snapshot().has_mirror_in(row.id),
         };
         let valid_end = guard.state.validity.end_of(row.id);
@@ -135,13 +171,21 @@ fn review(log: &Log, row: &Directory, valid_end: Position, is_on: bool) -> Resul
     let disk = drives.disk_of(id);
     let dir = row.path.clone();
     let is_wanted = is_on && row.is_writer();
-    let folder = drives.call(id, move || match MirrorFolder::find(disk.as_ref(), id, &dir)? {
-        Some(folder) if is_wanted => {
-            remove_unnamed_files(disk.as_ref(), &folder.path)?;
-            Ok(Some(folder))
+    let is_new = valid_end < Position::MAX_STORED;
+    let folder = drives.call(id, move || {
+        let disk = disk.as_ref();
+        let folder = match MirrorFolder::find(disk, id, &dir)? {
+            found if !is_wanted => return Ok(found),
+            Some(folder) => folder,
+            None => MirrorFolder::create(disk, &dir)?,
+        };
+        remove_unnamed_files(disk, &folder.path)?;
+        if is_new {
+            // Others may have created the folder or its parent, and not made the name durable.
+            disk.sync_dir(parent_of(&folder.path))?;
+            disk.sync_dir(&dir)?;
         }
-        None if is_wanted => MirrorFolder::create(disk.as_ref(), &dir).map(Some),
-        found => Ok(found),
+        Ok(Some(folder))
     })?;
     let mut path = folder.as_ref().map(|folder| folder.path.clone());
     let mut valid = Vec::new();
@@ -199,6 +243,7 @@ fn add(
         return false;
     }
     guard.state.listed.insert(id, folder);
+    mirrors.iter().for_each(|mirror| guard.state.validity.restore_flaw(mirror));
     log.segments.write().add_mirrors(mirrors);
     true
 }

@@ -10,7 +10,7 @@ use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
 use crate::directory::{MirrorValidity, keep_old_mirror};
 use crate::error::Result;
-use crate::files::segment::{Mirror, is_mirror};
+use crate::files::segment::{Mirror, Prefix, Segment, is_mirror};
 use crate::log::{Log, LogState};
 use crate::options::Redundancy;
 
@@ -92,7 +92,8 @@ impl<'a> MirrorGuard<'a> {
         let drives = self.log.directories.drives();
         let found = mirror.file.location();
         self.forget(mirror);
-        if !drives.is_ready(found.directory) || keep_old_mirror(drives, &found).is_err() {
+        let may_change = drives.is_ready(found.directory) && drives.is_writable(found.directory);
+        if !may_change || keep_old_mirror(drives, &found).is_err() {
             self.void(found.directory, found.base);
         }
     }
@@ -143,20 +144,49 @@ impl<'a> MirrorGuard<'a> {
             // The missing directory may have later durable records.
             _ if self.log.status.is(LogState::EndMissing) => self.state.validity.durable_limit,
             Redundancy::None => None,
-            _ => Some(Position::new(end.get().next_multiple_of(directories.segment_len()))),
+            _ => Some(limit_for(self.log, end)),
         };
-        if self.state.validity.durable_limit != limit {
-            self.state.validity.durable_limit = limit;
-            // The other disks need not wake up, unless the root fails.
-            self.state.is_root_outdated = true;
-            self.update_root();
-            self.state.is_unsaved |= self.state.is_root_outdated;
-        }
+        // The other disks need not wake up, unless the root fails.
+        let has_changed = self.state.validity.set_limit(limit, self.log.appended());
+        self.state.is_root_outdated |= has_changed;
+        self.update_root();
+        self.state.is_unsaved |= has_changed && self.state.is_root_outdated;
         self.save()
     }
 
-    /// Tries to give the root the latest limit, if it lacks that.
-    pub(super) fn update_root(&mut self) {
+    /// Saves which mirrors are flawed, if that has changed. Those of a directory that is not listed
+    /// stay in the record.
+    ///
+    /// # Errors
+    /// If no disk takes the record.
+    pub(crate) fn save_flaws(&mut self) -> Result<()> {
+        let State { validity, listed, is_unsaved, .. } = &mut *self.state;
+        let mut flawed = validity.flawed.clone();
+        flawed.retain(|(id, _)| validity.ends.contains_key(id) && !listed.contains_key(id));
+        for mirror in self.log.snapshot().mirrors().iter().filter(|mirror| mirror.is_flawed()) {
+            flawed.insert((mirror.file.directory(), mirror.span.start));
+        }
+        *is_unsaved |= flawed != validity.flawed;
+        validity.flawed = flawed;
+        self.save()
+    }
+
+    /// Voids all mirrors in the directory `id`, whose files cannot be removed now.
+    ///
+    /// # Errors
+    /// If no disk takes the record.
+    pub(crate) fn void_directory(&mut self, id: u64) -> Result<()> {
+        self.void(id, Position::ZERO);
+        self.save()
+    }
+
+    /// See [`MirrorValidity::is_unflushed`].
+    pub(crate) fn is_unflushed(&self, prefix: &Prefix) -> bool {
+        self.state.validity.is_unflushed(prefix)
+    }
+
+    /// Tries to give the root the latest record, if it lacks that. The others may be missing later.
+    fn update_root(&mut self) {
         let state = &mut *self.state;
         if state.is_root_outdated {
             let outcome = state.validity.save(&self.log.directories, &BTreeMap::new());
@@ -166,17 +196,20 @@ impl<'a> MirrorGuard<'a> {
 
     /// Returns the ids of the directories that have the record now.
     pub(super) fn write_validity(&mut self) -> Result<BTreeSet<u64>> {
-        let State { validity, listed, is_unsaved, .. } = &mut *self.state;
-        let written = validity.save(&self.log.directories, listed)?;
+        let State { validity, listed, is_unsaved, is_root_outdated, .. } = &mut *self.state;
+        let saved = validity.save(&self.log.directories, listed)?;
         *is_unsaved = false;
-        Ok(written)
+        *is_root_outdated = !saved.is_in_root;
+        Ok(saved.folders)
     }
 }
 
 /// Returns true if the segment at `base` belongs to the log, and all or some of it is missing.
 pub(super) fn lacks_records(log: &Log, base: Position) -> bool {
     let snapshot = log.snapshot();
-    let is_whole = snapshot.find(base).is_some() && snapshot.prefix_at(base).is_none();
+    let is_readable = |segment: &Arc<Segment>| !log.directories.is_missing(segment.directory());
+    let is_whole =
+        snapshot.find(base).is_some_and(is_readable) && snapshot.prefix_at(base).is_none();
     !is_whole && (log.start()..log.appended()).contains(&base)
 }
 
@@ -202,6 +235,8 @@ pub(crate) fn discard_mirrors(log: &Log, positions: &Range<Position>) -> Result<
         } else {
             guard.discard(mirror);
         }
+        // The probe wakes the mover, which builds its successor.
+        log.damage.notifier.notify_always();
     }
     guard.close_where(|open| overlaps(open.range.clone()));
     for id in guard.state.validity.ends.clone().into_keys() {
@@ -209,7 +244,7 @@ pub(crate) fn discard_mirrors(log: &Log, positions: &Range<Position>) -> Result<
             guard.void(id, positions.start);
         }
     }
-    guard.save()
+    guard.save_flaws()
 }
 
 /// Returns true if the parity that yields `mirror` may have the only copy of another member.
@@ -224,4 +259,13 @@ fn is_needed_by_others(log: &Log, mirror: &Mirror) -> bool {
     let mut others =
         snapshot.mirrors_like(mirror).filter(|one| one.file.base() != mirror.file.base());
     others.any(is_needed)
+}
+
+/// Returns the [`MirrorValidity::durable_limit`] for records up to `end`.
+pub(super) fn limit_for(log: &Log, end: Position) -> Position {
+    Position::new(end.get().next_multiple_of(log.directories.segment_len()))
+}
+
+pub(super) fn is_on(log: &Log) -> bool {
+    log.directories.policy().redundancy != Redundancy::None
 }

@@ -1,4 +1,4 @@
-//! The mirrors of an open log (decision 138).
+//! The mirrors of an open log (`docs/design/redundancy.md`).
 //!
 //! One promise is enforced here: **a valid mirror has every durable byte of its segment, and no
 //! byte of another history.** A mirror that cannot keep it is removed, or else made void, before
@@ -20,9 +20,9 @@ mod state;
 mod transfer;
 mod write;
 
-pub(crate) use folders::{open_mirrors, review_folders};
+pub(crate) use folders::{has_unmirrored_records, open_mirrors, review_folders};
 pub(crate) use guard::{MirrorGuard, discard_mirrors};
-pub(crate) use parity::NewParity;
+pub(crate) use parity::{NewParity, ParityFlush};
 pub(crate) use state::{Mirrors, OpenMirror};
 pub(crate) use write::{
     Room, adopt_mirror, best_target, create_mirror, no_room_for_copy, update_mirrors,

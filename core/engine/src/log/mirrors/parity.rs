@@ -1,4 +1,5 @@
-//! Writes the parity of a group of finished segments, and gives it its name (decision 139).
+//! Writes the parity of a group of finished segments, and gives it its name
+//! (`docs/design/redundancy.md`).
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,9 @@ use super::guard::MirrorGuard;
 use super::write::{Room, create_in, targets};
 use crate::base::crc::checksum;
 use crate::base::offsets::Position;
-use crate::directory::{Extent, Leaving, STRIPE_BYTES, call_limit, read_extents, xor};
+use crate::directory::{
+    Drive, Extent, Leaving, Pending, STRIPE_BYTES, call_limit, read_extents, xor,
+};
 use crate::disk::{Disk, File};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::parity::{BLOCK_BYTES, ParityHeader, ParityShape, parity_path};
@@ -29,6 +32,23 @@ pub(crate) struct NewParity {
     file: Arc<dyn File>,
     /// The offset in the members up to which it is written.
     pub(crate) written: u64,
+}
+
+/// The running flush of some blocks of a parity.
+pub(crate) struct ParityFlush {
+    call: Pending<()>,
+    bytes: u64,
+}
+
+impl ParityFlush {
+    /// Waits until the blocks are durable.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub(crate) fn wait(self) -> Result<()> {
+        let outcome = self.call.wait(call_limit(self.bytes), || true);
+        outcome.unwrap_or_else(|| Err(self.call.offline_error()))
+    }
 }
 
 impl NewParity {
@@ -99,11 +119,12 @@ impl NewParity {
         Ok(())
     }
 
-    /// Writes and flushes the blocks before the offset `end`. Requires: they were examined.
+    /// Writes the blocks before the offset `end`, and starts their flush. Requires: they were
+    /// examined.
     ///
     /// # Errors
     /// Those of any of the disks.
-    pub(crate) fn write_to(&mut self, log: &Log, end: u64) -> Result<()> {
+    pub(crate) fn write_to(&mut self, log: &Log, end: u64) -> Result<ParityFlush> {
         assert!(end.is_multiple_of(BLOCK_BYTES) && end <= self.end(), "blocks are written whole");
         let from = self.written;
         while self.written < end {
@@ -116,13 +137,14 @@ impl NewParity {
         }
         let file = Arc::clone(&self.file);
         let header = self.header.encode();
-        self.call(log, end - from, move || {
+        let call = self.drive(log)?.start(move || {
             file.write_at(0, &header)?;
             file.sync()?;
             // Nobody reads these pages.
             file.drop_cache(0..file.len_bytes());
             Ok(())
-        })
+        });
+        Ok(ParityFlush { call, bytes: end - from })
     }
 
     /// Fails unless a padding follows the records that were found in each member.
@@ -171,8 +193,13 @@ impl NewParity {
         bytes: u64,
         work: impl FnOnce() -> Result<()> + Send + 'static,
     ) -> Result<()> {
+        self.drive(log)?.call_within(call_limit(bytes), work)
+    }
+
+    fn drive(&self, log: &Log) -> Result<Arc<Drive>> {
         match log.directories.drives().drive(self.directory) {
-            Some(drive) => drive.call_within(call_limit(bytes), work),
+            Some(drive) if drive.hangs() => Err(drive.offline_error()),
+            Some(drive) => Ok(drive),
             None => Err(Error::new(ErrorKind::Offline, "the directory was removed")),
         }
     }

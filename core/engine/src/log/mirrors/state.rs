@@ -48,7 +48,7 @@ pub(super) struct State {
     pub(super) validity: MirrorValidity,
     /// Mirrors were made void, and no disk says so yet.
     pub(super) is_unsaved: bool,
-    /// The record in the root has an older limit.
+    /// The root has an older record than a folder.
     pub(super) is_root_outdated: bool,
     /// The directories whose mirrors are all in the list of the log, by id, with their folders.
     pub(super) listed: BTreeMap<u64, Option<PathBuf>>,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::slice;
 use std::sync::Arc;
 
-use super::guard::MirrorGuard;
+use super::guard::{MirrorGuard, is_on};
 use super::state::OpenMirror;
 use crate::base::offsets::Position;
 use crate::directory::retention::{Directory, order};
@@ -21,7 +21,7 @@ use crate::files::segment::{
 use crate::log::Log;
 use crate::log::copy_error::CopyError;
 use crate::log::tail::Staged;
-use crate::options::{Placement, Redundancy, Role};
+use crate::options::{Placement, Role};
 
 /// How full the disk of a new mirror may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +73,6 @@ pub(crate) fn finish_mirrors(
 /// Does that for what is durable already.
 pub(crate) fn update_mirrors(log: &Log) -> Result<()> {
     let _flusher = log.flusher();
-    MirrorGuard::new(log).update_root();
     finish_mirrors(log, log.flushed(), &[])?.map_or(Ok(()), |unreadable| Err(unreadable.cause))
 }
 
@@ -120,14 +119,14 @@ pub(crate) fn create_mirror(
     create_mirror_in(log, segment, targets)
 }
 
-/// Returns the directory that [`create_mirror`] would try first.
+/// Returns the first of the [`targets`].
 pub(crate) fn best_target(
     log: &Log,
-    segment: &Arc<Segment>,
+    segments: &[Arc<Segment>],
     room: Room,
     avoided: &[u64],
 ) -> Option<u64> {
-    let targets = targets(&MirrorGuard::new(log), slice::from_ref(segment), room, avoided);
+    let targets = targets(&MirrorGuard::new(log), segments, room, avoided);
     targets.first().map(|(id, _)| *id)
 }
 
@@ -306,16 +305,15 @@ impl<'a> Writer<'a> {
         if self.guard.state.validity.end_of(open.directory) < open.range.end {
             return Err(Error::new(ErrorKind::Offline, "another mirror on its disk has failed"));
         }
+        if !self.guard.log.directories.drives().is_writable(open.directory) {
+            return Err(Error::new(ErrorKind::Gone, "the directory is read-only"));
+        }
         // Without a name, it would copy the fillers of a prefix.
         let lacks_source = |base| open.named.is_none() && self.lacks_prefix(base);
         match self.segments.find(open.range.start) {
-            Some(segment) if self.is_on() && !lacks_source(segment.base()) => Ok(segment),
+            Some(segment) if is_on(self.guard.log) && !lacks_source(segment.base()) => Ok(segment),
             _ => Err(Error::new(ErrorKind::Gone, "the segment needs no mirror now")),
         }
-    }
-
-    fn is_on(&self) -> bool {
-        self.guard.log.directories.policy().redundancy != Redundancy::None
     }
 
     fn lacks_prefix(&self, base: Position) -> bool {
@@ -337,7 +335,7 @@ impl<'a> Writer<'a> {
         let log = self.guard.log;
         let flushed = log.flushed();
         let most = log.directories.root_disk().limits().step_bytes;
-        if !self.is_on() {
+        if !is_on(self.guard.log) {
             return Ok(());
         }
         for segment in self.segments.overlapping(flushed..Position::MAX_STORED) {

@@ -1,4 +1,4 @@
-//! Whether a log is a backup, and of which store (decision 123).
+//! Whether a log is a backup, and of which store (`docs/design/damage.md`).
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The link to a caller that heals the log from other nodes (decision 124).
+//! The link to a caller that heals the log from other nodes (`docs/design/replication.md`).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

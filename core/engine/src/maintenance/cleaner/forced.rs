@@ -3,7 +3,7 @@
 //! A deleted file keeps its space while a process has it open or a snapshot contains it, and some
 //! file systems give the space back seconds later. The disks then stay full, and further rounds
 //! would delete the whole log. So each forced deletion is measured, and after a few without effect,
-//! none follows until the space appears (docs/design/decisions/095-readers-let-go.md).
+//! none follows until the space appears (`docs/design/retention.md`).
 //!
 //! The account is saved with the watermarks, so it applies to every process that opens the store.
 

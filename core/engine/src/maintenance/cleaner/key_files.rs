@@ -1,5 +1,5 @@
 //! Moves full files of the key index to the segment directories, so that a small root does not
-//! limit the log (decision 133).
+//! limit the log (`docs/design/indexes.md`).
 //!
 //! The copy is durable before the catalogue lists it, and the old file is deleted after that. A
 //! file that is newer than the catalogue just moves, because a crash discards it anyway. A file

@@ -52,10 +52,13 @@ impl Cleaner {
         }
         // Until a move has led to a deletion, only the oldest segment is emptied. Something may
         // keep it that cannot be moved, and the copies would be copied again and again.
+        let snapshot = log.snapshot();
         if self.progress.state.lock().moved_at == Some(start)
-            && let Some(oldest) = log.snapshot().segments().first()
+            && let Some(oldest) = snapshot.segments().first()
         {
-            end = end.min(oldest.end());
+            // Segments that share a parity are deleted together.
+            let spans = snapshot.mirrors_at(oldest.base()).iter().map(|mirror| mirror.span.end);
+            end = end.min(spans.max().unwrap_or(oldest.end()));
         }
         let mut has_moved = false;
         for records in &mut all {

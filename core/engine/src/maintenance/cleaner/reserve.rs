@@ -1,5 +1,5 @@
 //! Keeps real blocks for the records that empty the oldest segments, so that those can be deleted
-//! although another program has filled the disk (decision 96).
+//! although another program has filled the disk (`docs/design/retention.md`).
 //!
 //! RocketMQ 4.9 refuses a segment directory that has the reserve. So a closed store only keeps it
 //! there if the rest of the active segment is too short, and one that is handed over never does.

@@ -20,7 +20,7 @@ use crate::engine::bridges::{require_no_bridge, try_close_bridges};
 use crate::engine::damage::{report_damage, review_damage};
 use crate::engine::losses::{LossList, forget_present, lost_gaps};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::SegmentLocation;
+use crate::files::segment::{Mirror, SegmentLocation};
 use crate::index::missing::Restoration;
 use crate::log::{DamageCause, LogState, end_incomplete_segment, examine, list_bases};
 use crate::maintenance::cleaner::Cleaner;
@@ -184,8 +184,13 @@ impl Healer<'_> {
         for (base, wanted) in segments {
             while !engine.is_closed() && engine.log.start() <= base {
                 let trusted = self.trusted();
-                self.work_on(base, |segment| segment.heal(&wanted));
-                if self.trusted() == trusted {
+                let mut misses_a_mirror = false;
+                self.work_on(base, |segment| {
+                    let outcome = segment.heal(&wanted);
+                    misses_a_mirror = segment.misses_a_mirror();
+                    outcome
+                });
+                if self.trusted() == trusted && !misses_a_mirror {
                     break;
                 }
             }
@@ -225,7 +230,8 @@ impl Healer<'_> {
     /// Calls `work` for the segment at `base`, and records the outcome.
     fn work_on(&mut self, base: Position, work: impl FnOnce(&mut SegmentHealer<'_>) -> Result<()>) {
         let engine = self.engine;
-        let files = self.old_files(base);
+        let mirrors = engine.log.snapshot().mirrors_at(base).to_vec();
+        let files = self.old_files(base, &mirrors);
         let old: Vec<_> = files.iter().map(|(file, origin)| Supplier::new(file, *origin)).collect();
         // A file that has vanished is unreadable from its first byte on.
         let may_be_dead = engine
@@ -245,6 +251,7 @@ impl Healer<'_> {
             engine,
             cleaner: self.cleaner,
             suppliers: &suppliers,
+            mirrors: &mirrors,
             whole: whole.clone(),
             lost: &self.lost,
             progress: &mut self.progress,
@@ -270,7 +277,7 @@ impl Healer<'_> {
     }
 
     /// Returns the files of the segment at `base` that the log does not use.
-    fn old_files(&self, base: Position) -> Vec<(SegmentFile, Origin)> {
+    fn old_files(&self, base: Position, mirrors: &[Arc<Mirror>]) -> Vec<(SegmentFile, Origin)> {
         let directories = &self.engine.directories;
         let snapshot = self.engine.log.snapshot();
         let mut files = Vec::new();
@@ -286,7 +293,7 @@ impl Healer<'_> {
                 add(found, Origin::Old);
             }
         }
-        for mirror in snapshot.mirrors_at(base) {
+        for mirror in mirrors {
             add(mirror.file.location(), Origin::Old);
         }
         for found in self.aside.iter().filter(|found| found.base == base) {

@@ -1,5 +1,5 @@
 //! The healer: puts back what is damaged, offline or lost, from whichever source has valid bytes
-//! (decision 122).
+//! (`docs/design/damage.md`).
 //!
 //! | File | Contents |
 //! |---|---|

@@ -25,8 +25,8 @@ use crate::engine::background::Checkpointer;
 use crate::engine::damage::save_damage;
 use crate::engine::losses::{LossList, announce_return, expect_present, forget_present, lost_gaps};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::Segment;
 use crate::files::segment::name::is_moving;
+use crate::files::segment::{Mirror, Segment};
 use crate::index::missing::Restoration;
 use crate::log::{
     DamageCause, DamagedRange, LogState, Purpose, directories_beside_mirrors, discard_mirrors,
@@ -50,6 +50,8 @@ pub(super) struct SegmentHealer<'a> {
     pub(super) engine: &'a Engine,
     pub(super) cleaner: Option<&'a Cleaner>,
     pub(super) suppliers: &'a [&'a Supplier<'a>],
+    /// The mirrors among them.
+    pub(super) mirrors: &'a [Arc<Mirror>],
     /// All positions of the segment.
     pub(super) whole: Range<Position>,
     /// The ranges of the log whose messages were given up, in order.
@@ -117,6 +119,15 @@ impl<'a> SegmentHealer<'a> {
         let mut entries = Entries::new(self.engine, part.clone());
         entries.holes.push(part);
         self.install(&draft, place, &entries, OldFiles::SetAside).map(drop)
+    }
+
+    /// Returns true if the segment has a mirror that is no supplier. The end of a segment, which
+    /// healing may cause, gives its mirror another name.
+    pub(super) fn misses_a_mirror(&self) -> bool {
+        let is_known = |mirror: &Arc<Mirror>| {
+            self.mirrors.iter().any(|known| known.file.path() == mirror.file.path())
+        };
+        !self.engine.log.snapshot().mirrors_at(self.whole.start).iter().all(is_known)
     }
 
     fn part(&self, place: Place<'_>) -> Range<Position> {
@@ -285,6 +296,10 @@ impl<'a> SegmentHealer<'a> {
                 }
                 (Piece::Damaged(_) | Piece::Hole, _) => {}
             }
+        }
+        if self.misses_a_mirror() {
+            // It may have more than the draft, and would be discarded.
+            return Ok(false);
         }
         draft.finish(part.end, draft.last_ms())?;
         // A drain may have left those records in a file that it could not set aside yet.

@@ -183,6 +183,15 @@ impl DirectoryRemoval<'_> {
     fn rescue(&self) -> Result<()> {
         let Self { engine, directory } = *self;
         engine.log.evacuate_last();
+        let snapshot = engine.log.snapshot();
+        if let Some(last) = snapshot.last().filter(|last| last.directory() == directory.id)
+            && !snapshot.mirrors_at(last.base()).is_empty()
+            && !engine.directories.all().iter().any(Directory::is_writer)
+        {
+            // Its records would be reported as lost, although its mirror has them.
+            let text = "no other directory can take the last segment: add one first";
+            return Err(Error::new(ErrorKind::Full, text).at(&directory.path));
+        }
         // The log of a follower must not get a padding that its leader does not have.
         let status = &engine.log.status;
         if let Some(last) = engine.log.snapshot().last()

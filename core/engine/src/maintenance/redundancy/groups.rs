@@ -72,9 +72,17 @@ impl Layout {
 
     /// Returns true if the store should keep the group of `parity` as it is.
     pub(super) fn is_settled(&self, parity: &Mirror) -> bool {
-        let is_wanted = self.redundancy == Redundancy::Parity && !parity.is_flawed();
-        let Some(members) = self.members(parity).filter(|_| is_wanted) else { return false };
-        self.fits(members, parity.file.directory())
+        if self.redundancy != Redundancy::Parity || parity.is_flawed() {
+            return false;
+        }
+        let id = parity.file.directory();
+        let key = (parity.span.start, parity.span.end, id);
+        if let Some((_, is_settled)) = self.last_judged.get().filter(|(last, _)| *last == key) {
+            return is_settled;
+        }
+        let is_settled = self.members(parity).is_some_and(|members| self.fits(members, id));
+        self.last_judged.set(Some((key, is_settled)));
+        is_settled
     }
 
     /// Returns true if the directory `id` is a lasting place for the parity of `members`.
@@ -101,7 +109,7 @@ impl Layout {
         !is_behind || !spare.any(|row| row.role == Role::Cold)
     }
 
-    fn writers(&self) -> impl Iterator<Item = &Directory> {
+    pub(super) fn writers(&self) -> impl Iterator<Item = &Directory> {
         self.rows.values().filter(|row| row.is_writer())
     }
 

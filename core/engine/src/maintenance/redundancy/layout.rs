@@ -1,5 +1,6 @@
 //! Judges where the segments and their mirrors are. Uses no disk.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -9,6 +10,9 @@ use crate::engine::Engine;
 use crate::files::segment::{Mirror, Segment, SegmentList, is_mirror};
 use crate::options::{Redundancy, Role};
 
+/// The start and the end of the group of a parity, and the id of its directory.
+type ParityKey = (Position, Position, u64);
+
 /// The segments, their mirrors and the directories at one moment.
 #[derive(Debug)]
 pub(crate) struct Layout {
@@ -16,6 +20,9 @@ pub(crate) struct Layout {
     pub(super) rows: BTreeMap<u64, Directory>,
     pub(super) flushed: Position,
     pub(super) redundancy: Redundancy,
+    /// The parity that was judged last, and whether it is settled. Callers ask that for each member
+    /// in turn.
+    pub(super) last_judged: Cell<Option<(ParityKey, bool)>>,
 }
 
 impl Layout {
@@ -28,6 +35,7 @@ impl Layout {
             rows: rows.map(|row| (row.id, row)).collect(),
             flushed,
             redundancy: engine.policy().redundancy,
+            last_judged: Cell::new(None),
         }
     }
 
@@ -58,6 +66,8 @@ impl Layout {
             && other.is_online()
             && other.disk() != home.disk()
             && !mirror.is_flawed()
+            // The log could not continue in it.
+            && (mirror.is_complete() || other.role != Role::ReadOnly)
             && mirror.end() >= self.flushed.min(segment.end())
             && (!mirror.is_computed() || self.has_other_members(mirror, home.disk()))
     }
@@ -142,18 +152,29 @@ impl Layout {
     /// join another member of its group if there is no further disk.
     pub(crate) fn neighbors(&self, segment: &Segment, must_move: bool) -> Vec<Neighbor> {
         let mut neighbors = Vec::new();
+        let mut of_parities = Vec::new();
         for mirror in self.segments.mirrors_at(segment.base()).iter().filter(|_| self.is_on()) {
             let Some(row) = self.rows.get(&mirror.file.directory()) else { continue };
             if !row.is_online() {
                 continue;
             }
-            neighbors.push(Neighbor { member: None, disk: row.disk() });
-            if mirror.is_computed() {
-                let others = self.other_members(mirror, must_move || is_mirror(segment));
-                neighbors.extend(
-                    others.into_iter().map(|(base, disk)| Neighbor { member: Some(base), disk }),
-                );
+            let neighbor = Neighbor { member: None, disk: row.disk() };
+            if !mirror.is_computed() {
+                neighbors.push(neighbor);
+                continue;
             }
+            of_parities.push(neighbor);
+            for (base, disk) in self.other_members(mirror, must_move || is_mirror(segment)) {
+                of_parities.push(Neighbor { member: Some(base), disk });
+            }
+        }
+        let is_taken = |row: &Directory| {
+            row.id == segment.directory()
+                || neighbors.iter().chain(&of_parities).any(|neighbor| neighbor.disk == row.disk())
+        };
+        // A mirror and a parity may be on the only two disks that are left.
+        if !must_move || neighbors.is_empty() || !self.writers().all(is_taken) {
+            neighbors.append(&mut of_parities);
         }
         neighbors
     }

@@ -1,9 +1,10 @@
-//! Restores the protection of a store that has the option `redundancy` (decision 138).
+//! Restores the protection of a store that has the option `redundancy`
+//! (`docs/design/redundancy.md`).
 //!
 //! | File | Contents |
 //! |---|---|
 //! | `layout.rs` | which segments are protected, and which mirrors are not needed |
-//! | `groups.rs` | which segments share a parity (decision 139) |
+//! | `groups.rs` | which segments share a parity (`docs/design/redundancy.md`) |
 //! | `rebuild.rs` | builds and removes mirrors and parities, as a part of the mover's step |
 //! | `new_mirror.rs` | copies one segment for that |
 //! | `repair.rs` | heals segments from their mirrors, and checks mirrors against their segments |

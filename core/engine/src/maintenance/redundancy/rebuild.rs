@@ -1,12 +1,13 @@
 //! Builds the mirrors and parities that are missing or misplaced, and removes surplus ones.
 //!
 //! The work follows from the files that exist, so it continues after a restart without having been
-//! saved. Mirrors are copied at the same time if they share neither a source nor a target. A parity
-//! uses most disks by itself. So does the move that rebuilds a member of its group.
+//! saved. Mirrors are copied at the same time if they share neither a source nor a target, and
+//! parities if they have different targets. A move rebuilds a member of a group from all its disks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::ops::Range;
+use std::slice;
 use std::sync::Arc;
 
 use super::layout::Layout;
@@ -21,10 +22,11 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::parity::BLOCK_BYTES;
 use crate::files::segment::{Mirror, Segment};
 use crate::log::{
-    LogState, MirrorGuard, NewParity, Room, best_target, create_mirror, no_room_for_copy,
-    update_mirrors,
+    LogState, MirrorGuard, NewParity, ParityFlush, Room, best_target, create_mirror,
+    no_room_for_copy, update_mirrors,
 };
 use crate::maintenance::heal::heal_ranges;
+use crate::options::Role;
 
 /// How long the copies in an offline directory are waited for, in milliseconds. A disk that is only
 /// attached again returns within this time.
@@ -41,7 +43,10 @@ const LOOKAHEAD: usize = 64;
 pub(crate) struct Rebuild {
     /// What has to be built, the most urgent first.
     planned: VecDeque<Planned>,
-    running: Running,
+    /// The mirrors that are being built.
+    copies: Vec<NewMirror>,
+    /// Likewise the parities. They wait while there are such mirrors.
+    parities: Vec<NewParity>,
     /// The steady time at which each offline directory was first seen so.
     offline_since_ms: BTreeMap<u64, i64>,
     /// The directories whose segments have found no disk for a mirror since the last plan.
@@ -57,7 +62,7 @@ pub(crate) struct Rebuild {
     has_surplus: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Planned {
     /// The mirror of the segment with this base.
     Mirror(Position),
@@ -65,15 +70,6 @@ enum Planned {
     Parity(Range<Position>),
     /// Likewise, for segments that have mirrors. It only saves space.
     Saving(Range<Position>),
-}
-
-#[derive(Debug, Default)]
-enum Running {
-    #[default]
-    Nothing,
-    /// At least one.
-    Mirrors(Vec<NewMirror>),
-    Parity(NewParity),
 }
 
 /// What others may know about that work.
@@ -118,13 +114,17 @@ impl Rebuild {
         }
         let layout = Layout::of(engine);
         let now_ms = engine.clock.steady_ms();
-        self.offline_since_ms
-            .retain(|id, _| layout.rows.get(id).is_some_and(|row| !row.is_online()));
-        for row in layout.rows.values().filter(|row| !row.is_online()) {
+        // Nobody expects a draining directory back.
+        let is_awaited = |row: &Directory| !row.is_online() && row.role != Role::Draining;
+        self.offline_since_ms.retain(|id, _| layout.rows.get(id).is_some_and(is_awaited));
+        for row in layout.rows.values().filter(|row| is_awaited(row)) {
             self.offline_since_ms.entry(row.id).or_insert(now_ms);
         }
         self.select(engine, &layout);
         self.has_surplus = self.remove_surplus(engine, &layout);
+        if let Err(error) = void_drained(engine, &layout) {
+            self.failure = Some(error);
+        }
     }
 
     /// Plans what protects segments, newest first, and then what only saves space.
@@ -200,7 +200,7 @@ impl Rebuild {
     }
 
     pub(crate) fn is_copying(&self) -> bool {
-        !matches!(self.running, Running::Nothing) || !self.planned.is_empty()
+        !self.copies.is_empty() || !self.parities.is_empty() || !self.planned.is_empty()
     }
 
     /// Records that a segment has found no disk for its copy.
@@ -212,14 +212,15 @@ impl Rebuild {
     /// planned.
     pub(crate) fn step(&mut self, engine: &Engine, max_bytes: u64) -> Option<u64> {
         self.begin(engine);
-        let bytes = match mem::take(&mut self.running) {
-            Running::Nothing => None,
-            Running::Mirrors(copies) => Some(self.continue_mirrors(engine, copies, max_bytes)),
-            Running::Parity(parity) => Some(self.continue_parity(engine, parity, max_bytes)),
+        let bytes = if !self.copies.is_empty() {
+            Some(self.continue_mirrors(engine, max_bytes))
+        } else if !self.parities.is_empty() {
+            Some(self.continue_parities(engine, max_bytes))
+        } else {
+            None
         };
-        // After a restart, such a file could be preferred to its successor.
-        if engine.log.snapshot().mirrors().iter().any(|mirror| mirror.is_flawed()) {
-            self.has_surplus |= self.remove_surplus(engine, &Layout::of(engine));
+        if let Err(error) = MirrorGuard::new(&engine.log).save_flaws() {
+            self.failure = Some(error);
         }
         bytes
     }
@@ -230,7 +231,8 @@ impl Rebuild {
         engine.probe();
     }
 
-    fn continue_mirrors(&mut self, engine: &Engine, copies: Vec<NewMirror>, max_bytes: u64) -> u64 {
+    fn continue_mirrors(&mut self, engine: &Engine, max_bytes: u64) -> u64 {
+        let copies = mem::take(&mut self.copies);
         let count = copies.len();
         let flushed = engine.log.flushed();
         // The newest records do not share the rate with old ones.
@@ -257,9 +259,7 @@ impl Rebuild {
         if left.len() < count {
             self.note_end_of_file(engine);
         }
-        if !left.is_empty() {
-            self.running = Running::Mirrors(left);
-        }
+        self.copies = left;
         bytes
     }
 
@@ -287,21 +287,33 @@ impl Rebuild {
         }
     }
 
-    fn continue_parity(&mut self, engine: &Engine, mut parity: NewParity, max_bytes: u64) -> u64 {
+    fn continue_parities(&mut self, engine: &Engine, max_bytes: u64) -> u64 {
         let log = &engine.log;
-        let from = parity.written;
-        let outcome = advance_parity(engine, &mut parity, max_bytes);
-        let bytes = parity.written - from;
-        match outcome {
-            Ok(false) => {
-                self.running = Running::Parity(parity);
-                return bytes;
-            }
-            Err(error) if !parity.is_outdated(log) => self.fail_group(parity.group.start, error),
-            _ => {}
+        let count = self.parities.len();
+        let mut bytes = 0;
+        let mut started = Vec::new();
+        for mut parity in mem::take(&mut self.parities) {
+            let from = parity.written;
+            let flush = start_parity_step(engine, &mut parity, max_bytes);
+            bytes += parity.written - from;
+            started.push((parity, flush));
         }
-        parity.close(log);
-        self.note_end_of_file(engine);
+        for (parity, flush) in started {
+            match flush.and_then(|flush| finish_parity_step(engine, &parity, flush)) {
+                Ok(false) => {
+                    self.parities.push(parity);
+                    continue;
+                }
+                Err(error) if !parity.is_outdated(log) => {
+                    self.fail_group(parity.group.start, error)
+                }
+                _ => {}
+            }
+            parity.close(log);
+        }
+        if self.parities.len() < count {
+            self.note_end_of_file(engine);
+        }
         bytes
     }
 
@@ -315,50 +327,43 @@ impl Rebuild {
 
     /// Creates the files for what is planned next, is still needed, and can be written now.
     fn begin(&mut self, engine: &Engine) {
-        if self.planned.is_empty() || matches!(self.running, Running::Parity(_)) {
+        if self.planned.is_empty() {
             return;
         }
-        let mut copies = match mem::take(&mut self.running) {
-            Running::Mirrors(copies) => copies,
-            _ => Vec::new(),
-        };
         let layout = Layout::of(engine);
         let mut at = 0;
         while at < LOOKAHEAD.min(self.planned.len()) {
-            match &self.planned[at] {
-                Planned::Mirror(base) => {
-                    let source = layout.segments.find(*base).filter(|one| layout.needs_mirror(one));
-                    if source.is_some_and(|one| self.must_wait(engine, &layout, one, &copies)) {
-                        at += 1;
-                        continue;
-                    }
-                    copies.extend(source.and_then(|one| self.begin_mirror(engine, &layout, one)));
-                }
-                _ if !copies.is_empty() => break,
+            let is_done = match self.planned[at].clone() {
+                Planned::Mirror(base) => self.try_mirror(engine, &layout, base),
+                _ if !self.copies.is_empty() => return,
                 Planned::Parity(group) | Planned::Saving(group) => {
-                    if let Some(parity) = self.begin_parity(engine, &layout, group.clone()) {
-                        self.planned.remove(at);
-                        self.running = Running::Parity(parity);
-                        return;
-                    }
+                    self.try_parity(engine, &layout, group)
                 }
+            };
+            if is_done {
+                self.planned.remove(at);
+            } else {
+                at += 1;
             }
-            self.planned.remove(at);
-        }
-        if !copies.is_empty() {
-            self.running = Running::Mirrors(copies);
         }
     }
 
-    /// Returns true if the mirror of `source` would compete with the running `copies` for a disk,
+    /// Begins the mirror of the segment at `base`, if needed. Returns false if it has to wait.
+    fn try_mirror(&mut self, engine: &Engine, layout: &Layout, base: Position) -> bool {
+        let source = layout.segments.find(base).filter(|one| layout.needs_mirror(one));
+        let Some(source) = source else { return true };
+        if self.must_wait(engine, layout, source) {
+            return false;
+        }
+        let copy = self.begin_mirror(engine, layout, source);
+        self.copies.extend(copy);
+        true
+    }
+
+    /// Returns true if the mirror of `source` would compete with the running ones for a disk,
     /// or for room.
-    fn must_wait(
-        &self,
-        engine: &Engine,
-        layout: &Layout,
-        source: &Arc<Segment>,
-        copies: &[NewMirror],
-    ) -> bool {
+    fn must_wait(&self, engine: &Engine, layout: &Layout, source: &Arc<Segment>) -> bool {
+        let copies = &self.copies;
         let room = room_for(layout, source);
         if copies.is_empty() || room == Room::Any {
             return copies.iter().any(|copy| copy.source.base() == source.base());
@@ -371,7 +376,7 @@ impl Rebuild {
         if copies.iter().any(reads_it) || check_capacity(engine, room, copies.len()).is_err() {
             return true;
         }
-        let target = best_target(&engine.log, source, room, &self.failed_targets);
+        let target = best_target(&engine.log, slice::from_ref(source), room, &self.failed_targets);
         target
             .is_none_or(|id| copies.iter().any(|one| disk_of(one.mirror.directory) == disk_of(id)))
     }
@@ -402,12 +407,8 @@ impl Rebuild {
         None
     }
 
-    fn begin_parity(
-        &mut self,
-        engine: &Engine,
-        layout: &Layout,
-        group: Range<Position>,
-    ) -> Option<NewParity> {
+    /// Like [`Rebuild::try_mirror`], for the parity of `group`.
+    fn try_parity(&mut self, engine: &Engine, layout: &Layout, group: Range<Position>) -> bool {
         let members = layout.segments.overlapping(group.clone());
         let len: u64 = members.iter().map(|member| member.len_bytes()).sum();
         let is_settled = |mirror: &Arc<Mirror>| mirror.is_computed() && layout.is_settled(mirror);
@@ -415,15 +416,33 @@ impl Rebuild {
         if len < group.end - group.start
             || layout.segments.mirrors_in(&group).iter().any(is_settled)
         {
-            return None;
+            return true;
         }
         let mirrored = members.iter().filter(|member| layout.best_mirror(member).is_some());
         let room = if mirrored.count() > 1 { Room::Any } else { Room::BelowForce };
         let mut avoided = self.failed_targets.clone();
         avoided.extend(layout.rows.keys().filter(|id| !layout.fits(members, **id)));
+        if !self.parities.is_empty() {
+            let disk_of = |id| layout.rows.get(&id).map(Directory::disk);
+            let Some(target) = best_target(&engine.log, members, room, &avoided) else {
+                return false;
+            };
+            let competes = |other: &NewParity| {
+                disk_of(other.directory) == disk_of(target)
+                    || other.group.start < group.end && group.start < other.group.end
+            };
+            let has_room = check_capacity(engine, Room::BelowForce, self.parities.len()).is_ok();
+            if self.parities.iter().any(competes) || !has_room {
+                return false;
+            }
+        }
         let created = check_capacity(engine, room, 0)
             .and_then(|()| NewParity::create(&engine.log, members, room, &avoided));
-        created.map_err(|error| self.fail_group(group.start, error)).ok()
+        match created {
+            Ok(parity) => self.parities.push(parity),
+            Err(error) => self.fail_group(group.start, error),
+        }
+        true
     }
 
     /// Returns why segments stay unprotected, if that is known.
@@ -437,6 +456,25 @@ impl Rebuild {
     }
 }
 
+/// Voids the mirrors of the draining directories that are offline, once none of them is needed.
+fn void_drained(engine: &Engine, layout: &Layout) -> Result<()> {
+    let log = &engine.log;
+    for row in layout.rows.values().filter(|row| row.role == Role::Draining && !row.is_online()) {
+        let _change = engine.directories.begin_change()?;
+        let snapshot = log.snapshot();
+        let mut mirrors = snapshot.mirrors().iter().filter(|one| one.file.directory() == row.id);
+        let is_needed = |mirror: &Arc<Mirror>| {
+            !layout.is_surplus(mirror)
+                || snapshot.depends_on(mirror)
+                || log.damage.may_have_any_in(&mirror.span)
+        };
+        if snapshot.has_mirror_in(row.id) && !mirrors.any(is_needed) {
+            MirrorGuard::new(log).void_directory(row.id)?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns the groups that should get a parity now.
 fn new_groups(engine: &Engine, layout: &Layout) -> Vec<Range<Position>> {
     let log = &engine.log;
@@ -446,24 +484,38 @@ fn new_groups(engine: &Engine, layout: &Layout) -> Vec<Range<Position>> {
     layout.new_groups(end, |one| !log.damage.may_have_any_in(&(one.base()..one.end())))
 }
 
-/// Checks the next bytes of the members, and writes their parity. Returns true once that is
-/// installed or outdated.
-fn advance_parity(engine: &Engine, parity: &mut NewParity, max_bytes: u64) -> Result<bool> {
+/// Checks the next bytes of the members, writes their parity, and starts its flush. Returns `None`
+/// if the parity is outdated.
+fn start_parity_step(
+    engine: &Engine,
+    parity: &mut NewParity,
+    max_bytes: u64,
+) -> Result<Option<ParityFlush>> {
     let log = &engine.log;
     if parity.is_outdated(log) {
-        return Ok(true);
+        return Ok(None);
     }
     let end = (parity.written + max_bytes).next_multiple_of(BLOCK_BYTES).min(parity.end());
     // It would preserve damage, and the mirrors that could heal that are deleted afterwards.
     parity.examine_to(log, end)?;
     if log.damage.may_have_any_in(&parity.group) {
-        return Ok(true);
+        return Ok(None);
     }
-    parity.write_to(log, end)?;
-    if end < parity.end() {
+    parity.write_to(log, end).map(Some)
+}
+
+/// Waits for that `flush`. Returns true once the parity is installed or outdated.
+fn finish_parity_step(
+    engine: &Engine,
+    parity: &NewParity,
+    flush: Option<ParityFlush>,
+) -> Result<bool> {
+    let Some(flush) = flush else { return Ok(true) };
+    flush.wait()?;
+    if parity.written < parity.end() {
         return Ok(false);
     }
-    parity.install(log).map(|()| true)
+    parity.install(&engine.log).map(|()| true)
 }
 
 fn room_for(layout: &Layout, source: &Segment) -> Room {

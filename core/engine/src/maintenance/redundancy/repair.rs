@@ -11,13 +11,19 @@ use crate::engine::losses::lost_gaps;
 use crate::error::{ErrorKind, Result};
 use crate::files::segment::parity::BLOCK_BYTES;
 use crate::files::segment::{Mirror, is_mirror};
-use crate::log::examine;
+use crate::log::{MirrorGuard, examine};
 use crate::maintenance::heal::heal_ranges;
 use crate::record::{MessageView, PADDING_BYTES, is_padding};
 
 /// Heals the damaged and the lost ranges that have mirrors. Unless it `retries`, it leaves out
-/// those for which that has failed before.
+/// those for which that has failed before. First it saves which mirrors the scrub has rejected.
 pub fn heal_from_mirrors(engine: &Engine, retries: bool) {
+    if engine.log.mirrors.is_used()
+        && engine.check_writable().is_ok()
+        && let Err(error) = MirrorGuard::new(&engine.log).save_flaws()
+    {
+        log::debug!("cannot save which mirrors are flawed yet: {error}");
+    }
     let snapshot = engine.log.snapshot();
     let lacks_only_it = |one: &Mirror| one.is_computed() && snapshot.missing_members(one) == 1;
     let mut ranges = Vec::new();

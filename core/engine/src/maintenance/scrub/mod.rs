@@ -1,5 +1,5 @@
-//! The scrub, which reads the whole log from its devices in *passes* (decision 121). It lists the
-//! damaged records, and repairs the indexes.
+//! The scrub, which reads the whole log from its devices in *passes* (`docs/design/damage.md`). It
+//! lists the damaged records, and repairs the indexes.
 
 mod errands;
 mod lanes;

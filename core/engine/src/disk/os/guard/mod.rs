@@ -3,7 +3,7 @@
 //! Such a page raises `SIGBUS`. All copies run in one short routine in assembly that does not use
 //! the stack, so the handler recognizes them by the program counter, and lets the routine return
 //! false. Linux copies from user space in the same way. Any other signal goes to the handler that
-//! was there before (docs/design/decisions/108-guarded-copies.md).
+//! was there before (`docs/design/log.md`).
 #![allow(unsafe_code)]
 
 mod copy;

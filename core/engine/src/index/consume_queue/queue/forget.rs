@@ -1,5 +1,5 @@
 //! Removes deleted topics of which only the offsets are left. Their names then begin at offset 0,
-//! like new ones (docs/design/decisions/102-short-lived-topics.md).
+//! like new ones (`docs/design/retention.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

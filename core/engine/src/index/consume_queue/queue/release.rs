@@ -1,5 +1,5 @@
 //! Deletes the files and directories of queues whose messages have all left the log. Such a queue
-//! is only a row of the offset table (docs/design/decisions/102-short-lived-topics.md).
+//! is only a row of the offset table (`docs/design/retention.md`).
 
 use std::collections::BTreeSet;
 use std::path::Path;

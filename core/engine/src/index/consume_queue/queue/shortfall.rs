@@ -1,5 +1,5 @@
 //! What the files of the queues lack at a checkpoint, so that an opening need not read the whole
-//! log for it (decision 134).
+//! log for it (`docs/design/indexes.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

@@ -565,7 +565,10 @@ impl FaultDisk {
         if !is_unmounted {
             return Ok(());
         }
-        if matches!(operation, Operation::Create | Operation::Link) {
+        // An empty mount point has no folder in which a mirror could get its name.
+        let names_mirror = operation == Operation::Link
+            && path.parent().is_some_and(|folder| folder.ends_with(".spanlog/mirror"));
+        if matches!(operation, Operation::Create | Operation::Link) && !names_mirror {
             self.plan().below_mount_point = Some(path.to_owned());
         }
         Err(Error::io("find a file of an unmounted disk", path, io::ErrorKind::NotFound.into()))

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::config::Role;
+use spanlog::config::{Redundancy, Role};
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::report::SegmentReport;
 use spanlog::{Error, ErrorKind, Options, ReadLimits};
@@ -16,6 +16,7 @@ use super::loss::AUDITOR;
 use super::maintenance::{repair, repair_on, verify};
 use super::model::{JOBS, Kind, State};
 use super::policy::giving;
+use super::redundancy::is_redundant;
 use super::view::{View, read_state};
 use super::world::{MAX_DIRS, World, dir_path};
 use super::{health, liveness};
@@ -127,15 +128,24 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
     let dir = world.dirs[world.rng.usize(..world.dirs.len())].clone();
     world.note(format!("the disk of {} is replaced", dir.display()));
     world.erase(&dir);
+    // The store then waits for no record that was not durable.
+    world.lost_power |= kills && world.options.redundancy != Redundancy::None;
     let options = world.options.clone().shared(false);
     let opened = world.open_on(&world.healthy_disk(), options.clone());
+    if let Ok(store) = &opened
+        && world.lost_power
+    {
+        world.rewind_model(store.watermarks()?.appended.get())?;
+    }
     // A store that continues by itself has to know all offsets.
     if opened.is_ok() {
         world.unsaved = u64::MAX;
     }
     // After a kill, the store also abandons a segment that may have been created there.
     world.lose(0..0);
-    for segment in segments.iter().filter(|segment| segment.path.starts_with(&dir)) {
+    // For a segment that only a parity yields, this may be the second failure.
+    let may_be_lost = |path: &Path| path.starts_with(&dir) || is_redundant(path);
+    for segment in segments.iter().filter(|segment| may_be_lost(&segment.path)) {
         world.lose(segment.base.get()..segment.base.get() + segment.len_bytes);
     }
     let is_reported = match opened {

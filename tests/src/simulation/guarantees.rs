@@ -55,6 +55,8 @@ listed! {
         Health = 18,
         /// No write succeeds long after the last successful flush.
         Flushing = 19,
+        /// With redundancy, no single disk costs a durable message.
+        AnyDisk = 20,
     }
 }
 
@@ -352,6 +354,16 @@ impl Model {
             }
             (State::Absent, State::Stored(place)) if place.position < view.start => {
                 ensure!(Deletion, message.may_expire, "message {number} at {place:?} was deleted");
+                return Ok(());
+            }
+            // A mirror has brought it back.
+            (State::Stored(place), State::Absent) if self.heals && message.has_met_loss => {
+                let known = self.offsets[message.queue].get(&place.offset);
+                ensure!(
+                    Offsets,
+                    known.is_none_or(|old| old.end == place.end),
+                    "message {number} returns at {place:?}"
+                );
                 return Ok(());
             }
             // It was published and deleted within one step.

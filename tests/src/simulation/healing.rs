@@ -10,6 +10,7 @@ use super::Guarantee::{Backup, Damage};
 use super::guarantees::{Checked, ensure};
 use super::maintenance::BACKUP_ROOT;
 use super::model::{Kind, Place};
+use super::redundancy::is_redundant;
 use super::world::{World, describe};
 use crate::fault_disk::{Conditions, SECTOR_BYTES};
 
@@ -40,6 +41,13 @@ pub fn damage_and_heal(world: &mut World) -> Checked {
     world.rng.shuffle(&mut victims);
     victims.truncate(3);
     let segments = world.owner().segments()?;
+    // A segment that is computed has no file, and a stand-in no second copy yet.
+    let stand_ins = Vec::from_iter(segments.iter().filter(|one| is_redundant(&one.path)));
+    victims.retain(|(_, place)| {
+        stand_ins
+            .iter()
+            .all(|one| !(one.base.get()..one.base.get() + one.len_bytes).contains(&place.position))
+    });
     let mut bad_sector = None;
     for (_, place) in &victims {
         let segment = segments.iter().rfind(|segment| segment.base.get() <= place.position);

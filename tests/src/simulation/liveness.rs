@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use spanlog::config::Redundancy;
 use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::{Error, ErrorKind};
@@ -93,6 +94,10 @@ pub fn check_recovery(world: &mut World) -> Checked {
         ensure!(Health, world.owner().inspect()?.journal_damage.is_some(), "no alarm: {error:?}");
         Liveness.require("clean", world.owner().run(Task::Clean))?;
         Liveness.require("read the state", read_state(world.owner()))?;
+    }
+    if world.options.redundancy != Redundancy::None {
+        // The mover lists the mirrors and parities of a directory that is back.
+        Liveness.require("review the mirrors", world.owner().run(Task::Move))?;
     }
     world.past_faults.retain(|fault| fault.is_of_clock());
     Health.require("inspect", health::check_health(world, &[]))

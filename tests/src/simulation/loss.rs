@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use spanlog::config::{DirectoryOptions, Role};
+use spanlog::config::{DirectoryOptions, Redundancy, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
 use spanlog::report::{Loss, LostMessages};
@@ -90,6 +90,10 @@ fn run(world: &mut World) -> Checked {
 
 /// Checks that the store has all messages that it had `before`, and no damage.
 fn check_healed(world: &mut World, before: &Messages) -> Checked {
+    if world.options.redundancy != Redundancy::None {
+        // If a flush has met the bad sector, this completes the copy of its segment.
+        world.owner().run(Task::Probe)?;
+    }
     let after = readable(world, world.owner())?;
     ensure!(Backup, before.is_subset(&after), "{before:?} became {after:?} after a restore");
     world.close()?;

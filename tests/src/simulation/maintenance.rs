@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::config::{DirectoryOptions, Role};
+use spanlog::config::{DirectoryOptions, Redundancy, Role};
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::repair::{FindingKind, RepairPlan, StoreCopy, Verification};
 use spanlog::{Error, ErrorKind, Message, Options, Position, Store};
@@ -22,8 +22,8 @@ use crate::fault_disk::{Conditions, FaultDisk, Operation};
 
 pub const BACKUP_ROOT: &str = "/backup";
 
-/// As in `spanlog repair`: resizing a file can reveal corrupt records.
-const MAX_REPAIRS: usize = 3;
+/// As in `spanlog repair`: resizing a file can reveal corrupt records, and mirrors may heal some.
+const MAX_REPAIRS: usize = 4;
 
 /// A backup on another machine.
 #[derive(Debug)]
@@ -228,6 +228,7 @@ impl Backup {
 
     fn open_on(disk: Arc<dyn Disk>, world: &World, read_only: bool) -> Result<Store, Error> {
         let options = giving(&world.options, true).shared(false).deliver(false).max_maps(1024);
+        let options = options.redundancy(Redundancy::None);
         let clock = Arc::clone(&world.clock);
         Store::open_on(disk, clock, BACKUP_ROOT, options.read_only(read_only))
     }
@@ -262,7 +263,11 @@ pub fn back_up_while_busy(world: &mut World) -> Checked {
         let is_copied = matches!(copy, State::Stored(_)) || has_expired;
         ensure!(Guarantee::Backup, is_copied || !is_kept, "the backup lacks message {number}");
     }
-    let is_moment = states.contains(&copied.state);
+    // With redundancy, a flush puts a change into the log that a frozen root has not saved yet.
+    let is_logged = world.model.heals
+        && world.was_delayed(&world.root)
+        && world.model.all_states.contains(&copied.state);
+    let is_moment = states.contains(&copied.state) || is_logged;
     ensure!(Guarantee::Backup, is_moment, "the backup has a state that the store never had");
     back_up(world)
 }
@@ -309,6 +314,10 @@ fn read_start(world: &World) -> Checked<Position> {
 /// Copies the store in a process that reads it. `other` runs in between. Now and then, the power of
 /// the backup fails during a first attempt.
 fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
+    // Without one of the disks, the copy ends where the mirrors do.
+    if world.may_drop_unflushed() && !world.is_overlapping {
+        world.owner().flush()?;
+    }
     let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));
     let finished = backup.finished_files(world)?;
     backup.is_complete = false;
@@ -547,6 +556,9 @@ pub fn restore(world: &mut World) -> Checked {
 fn copy_into_new_store(world: &mut World, source: &Store) -> Result<(), Error> {
     for dir in (0..MAX_DIRS).map(dir_path).chain([world.root.clone()]) {
         world.erase(&dir);
+    }
+    if world.dirs.len() == 1 {
+        world.options.redundancy = Redundancy::None;
     }
     world.first_options = Some(world.options_with_dirs());
     let disk = world.new_disk();

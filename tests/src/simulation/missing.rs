@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use spanlog::config::Redundancy;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::Disk;
 use spanlog::internal::record::is_system_topic;
@@ -23,6 +24,9 @@ type Messages = BTreeMap<(String, u32, QueueOffset), Position>;
 /// Checks that an opening without a directory is refused, or continues the same history.
 /// Requires: the store has crashed.
 pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
+    // With redundancy, a missing disk costs what a power failure would.
+    let has_redundancy = world.options.redundancy != Redundancy::None;
+    let has_lost_power = has_lost_power || has_redundancy;
     // A clone, so that the rest of the run does not depend on this check.
     let mut rng = world.rng.clone();
     if world.dirs.len() < 2 || !world.faults.is_empty() {
@@ -44,7 +48,8 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     let end = store.recovery().end.get();
     ensure!(Survival, end >= world.model.durable, "without a disk, the log ends at {end}");
     // A power failure may lose the ceiling of a segment that was never flushed.
-    let may_be_shorter = has_lost_power && end.is_multiple_of(options.segment_size);
+    let may_be_shorter =
+        has_redundancy || has_lost_power && end.is_multiple_of(options.segment_size);
     if !may_be_shorter && !is_bridged(&disk, &world.root)? {
         check_same_history(&store, &whole, dir)?;
     }
@@ -55,7 +60,10 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
     } else {
         ensure!(State, read_state(&store)? == read_state(&whole)?, "a missing disk changes state");
     }
-    check_deliveries(&store, &whole)?;
+    // Otherwise the records that have ended some may be lost.
+    if !has_redundancy || end == whole.recovery().end.get() {
+        check_deliveries(&store, &whole)?;
+    }
     whole.close()?;
     for (topic, queue, offset) in expected.keys() {
         let end = store.bounds(topic, *queue)?.unwrap_or_default().max;
@@ -152,7 +160,7 @@ pub fn close_bridges(world: &mut World) -> Checked {
     FailingDisk.require("open with the disk again", world.spawn(world.options.clone()))
 }
 
-fn messages(store: &Store) -> Checked<Messages> {
+pub fn messages(store: &Store) -> Checked<Messages> {
     let mut messages = Messages::new();
     for row in store.queues()? {
         let mut from = row.bounds.min;

@@ -15,6 +15,7 @@
 //! | `topics.rs`, `deletion.rs` | the retention and the quota of topics, and deleting them |
 //! | `faults.rs`, `damage.rs` | what happens to a running store, and to the files of a closed one |
 //! | `loss.rs` | abandoning a disk while the store runs, and restoring its messages |
+//! | `redundancy.rs` | destroying any one disk of a store that says that it is protected |
 //! | `scrub.rs` | what a scrub finds |
 //! | `view.rs`, `model.rs` | what a store contains, and what it may contain |
 //! | `overlap.rs` | operations in the middle of another one |
@@ -43,6 +44,7 @@ mod moves;
 mod operations;
 mod overlap;
 mod policy;
+mod redundancy;
 mod run;
 mod scrub;
 mod space;

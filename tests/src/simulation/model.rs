@@ -184,7 +184,7 @@ impl Sent {
 #[derive(Clone, Copy, Debug)]
 pub struct Assigned {
     /// The end of its record.
-    end: u64,
+    pub end: u64,
     trace: Trace,
     /// True once a call may have deleted its message with the topic.
     may_be_deleted: bool,
@@ -234,6 +234,8 @@ pub struct Model {
     pub has_lost_unsaved: bool,
     /// True once the store was replaced by a copy of its backup.
     pub is_copy: bool,
+    /// True if the store has redundancy, so that lost messages may return by themselves.
+    pub heals: bool,
     /// The topics that may have had a retention of their own.
     pub brief_topics: BTreeSet<&'static str>,
     /// True if a cursor held all unfinished jobs when the store was last read.

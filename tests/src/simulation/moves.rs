@@ -12,6 +12,7 @@ use spanlog::{ErrorKind, Position};
 use super::Fault;
 use super::Guarantee::Survival;
 use super::guarantees::{Checked, ensure};
+use super::redundancy::lacks_second_disk;
 use super::world::{World, describe};
 use crate::small_store::files;
 
@@ -22,7 +23,7 @@ pub fn move_segments(world: &mut World) -> Checked {
     let before = duplicate_names(world);
     let outcome = match world.rng.u32(..4) {
         0 => drain(world),
-        1 => world.any_store().rebalance().map_err(Into::into),
+        1 => rebalance(world),
         _ => run_steps(world),
     };
     let after = duplicate_names(world);
@@ -74,6 +75,13 @@ fn run_steps(world: &mut World) -> Checked {
     Ok(())
 }
 
+fn rebalance(world: &mut World) -> Checked {
+    match world.any_store().rebalance() {
+        Err(error) if error.kind() == ErrorKind::Full && lacks_second_disk(world, None)? => Ok(()),
+        outcome => Ok(outcome?),
+    }
+}
+
 fn drain(world: &mut World) -> Checked {
     let dir = world.dirs[world.rng.usize(..world.dirs.len())].clone();
     let outcome = world.any_store().drain(&dir);
@@ -83,6 +91,12 @@ fn drain(world: &mut World) -> Checked {
     let has_target = disks.iter().any(|disk| disk.path != dir && takes_segments(disk.role));
     match outcome {
         Err(error) if error.kind() == ErrorKind::Full && !has_target => return Ok(()),
+        Err(error)
+            if matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Full)
+                && lacks_second_disk(world, Some(&dir))? =>
+        {
+            return Ok(());
+        }
         outcome => outcome?,
     }
     let segments = world.owner().segments()?;

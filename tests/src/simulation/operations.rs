@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use spanlog::config::Role;
+use spanlog::config::{Redundancy, Role};
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::Disk;
 use spanlog::read::ReadStatus;
@@ -316,8 +316,10 @@ fn check_no_disk_has_space(world: &World, error: &Error) -> Checked {
     }
     let has_space = |path: &Path| world.mem.space(path).is_ok_and(|free| free.available > 1 << 20);
     let inspection = world.owner().inspect()?;
-    let mut writable = inspection.directories.iter().filter(|row| row.role == Role::ReadWrite);
-    let has_room = has_space(&world.root) && writable.any(|row| has_space(&row.path));
+    let writable = inspection.directories.iter().filter(|row| row.role == Role::ReadWrite);
+    let needed = if world.options.redundancy == Redundancy::None { 1 } else { 2 };
+    let has_room =
+        has_space(&world.root) && writable.filter(|row| has_space(&row.path)).count() >= needed;
     let is_right = !has_room || inspection.poisoned.is_some();
     ensure!(FullDisk, is_right, "another disk has space, but: {error}");
     Ok(())

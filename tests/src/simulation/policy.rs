@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use spanlog::config::Placement;
+use spanlog::config::{Placement, Redundancy};
 use spanlog::{Durability, Options, Store};
 
 use super::Guarantee::Deletion;
@@ -118,6 +118,9 @@ impl World {
         let safe = Options::new().retention(Duration::MAX).forced_clean(false);
         self.options = with_values(&self.options, &safe);
         self.options.id_window = safe.id_window;
+        if self.options.redundancy != Redundancy::None {
+            self.options.redundancy = Redundancy::Parity;
+        }
         self.other_options.clear();
     }
 }

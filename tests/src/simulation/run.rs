@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fastrand::Rng;
+use spanlog::config::Redundancy;
 
 use super::guarantees::{Checked, Stop};
+use super::redundancy::check_any_disk_may_die;
 use super::world::World;
 use super::{Coverage, Fault, Operation, liveness};
 use crate::fault_disk::SilentFault;
@@ -121,11 +123,16 @@ fn step(world: &mut World, operation: Operation, fault: Option<Fault>) -> Checke
     world.scheduler.begin_step();
     if let Some(fault) = fault {
         world.has_had_wrong_clock |= fault.is_of_clock();
+        let is_of_disk = (Fault::FailingCall..=Fault::ReadOnlyDisk).contains(&fault);
+        world.has_had_bad_disk |= is_of_disk || fault == Fault::Mishap;
         fault.begin(world);
     }
     let active = world.faults.clone();
     run_and_check(world, operation)?;
     let has_struck = fault.map_or(Ok(false), |fault| fault.finish(world))?;
+    if world.options.redundancy != Redundancy::None && world.rng.u32(..3) == 0 {
+        check_any_disk_may_die(world)?;
+    }
     for fault in
         active.into_iter().filter(|fault| fault.lasts()).chain(fault.filter(|_| has_struck))
     {

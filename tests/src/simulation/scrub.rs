@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
 
+use spanlog::config::Redundancy;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Access, Disk};
+use spanlog::report::Protection;
 
 use super::Guarantee::Damage;
 use super::guarantees::{Checked, ensure};
+use super::redundancy::is_redundant;
 use super::world::World;
 
 /// A bit of a record that is flipped for the time of a pass.
@@ -32,6 +35,9 @@ pub fn scrub(world: &mut World) -> Checked {
     let flips = choose_flips(world)?;
     world.note(format!("  {flips:?}"));
     let records: Vec<_> = flips.iter().map(|flip| flip.record.clone()).collect();
+    if world.options.redundancy != Redundancy::None {
+        return check_flips_heal(world, &flips);
+    }
     for damaged in [records, Vec::new()] {
         for flip in &flips {
             world.mem.flip(&flip.path, flip.offset, flip.mask)?;
@@ -39,6 +45,20 @@ pub fn scrub(world: &mut World) -> Checked {
         Damage.require("scrub", check_pass(world, &damaged))?;
     }
     Ok(())
+}
+
+/// Checks that a pass heals the `flips` of a protected store. In a parity, two can hide each other.
+fn check_flips_heal(world: &mut World, flips: &[Flip]) -> Checked {
+    let is_protected = world.owner().inspect()?.redundancy.protection == Protection::Protected;
+    let flushed = world.owner().watermarks()?.flushed.get();
+    let most = if world.options.redundancy == Redundancy::Parity { 1 } else { flips.len() };
+    if !is_protected || world.may_be_full() {
+        return Ok(());
+    }
+    for flip in flips.iter().filter(|flip| flip.record.end <= flushed).take(most) {
+        world.mem.flip(&flip.path, flip.offset, flip.mask)?;
+    }
+    Damage.require("scrub and heal", check_pass(world, &[]))
 }
 
 fn choose_flips(world: &mut World) -> Checked<Vec<Flip>> {
@@ -49,7 +69,8 @@ fn choose_flips(world: &mut World) -> Checked<Vec<Flip>> {
         let segment = segments.iter().find(|segment| {
             (segment.base.get()..segment.base.get() + segment.len_bytes).contains(&place.position)
         });
-        let Some(segment) = segment else { continue };
+        // A parity that stands in for a segment has no byte of it.
+        let Some(segment) = segment.filter(|one| !is_redundant(&one.path)) else { continue };
         // No reader can tell the model that a restored backup has a filler for a hidden message.
         let mut size = [0; 4];
         let file = world.mem.open(&segment.path, Access::Read)?;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use spanlog::config::Thresholds;
+use spanlog::config::{Redundancy, Thresholds};
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::bytes;
 use spanlog::internal::disk::Disk;
@@ -17,6 +17,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::model::{DEAD_LETTERS, STATE_KEYS};
 use super::moved::check_few_jobs_keep_nothing;
 use super::operations::append;
+use super::redundancy::is_redundant;
 use super::state::LOCK;
 use super::topics::LIMITED;
 use super::world::World;
@@ -126,7 +127,14 @@ fn reserved_bytes(world: &World) -> Checked<u64> {
 pub fn check_space_comes_back(world: &mut World) -> Checked {
     check_all_files_are_charged(world)?;
     delete_everything(world)?;
+    let last_base =
+        |world: &World| -> Checked<_> { Ok(world.owner().segments()?.pop().map(|last| last.base)) };
+    let before = last_base(world)?;
     check_names_are_forgotten(world)?;
+    if last_base(world)? != before {
+        // The deletion of a topic is a record too.
+        world.owner().trim(world.owner().watermarks()?.appended)?;
+    }
     if world.rng.u32(..4) == 0 {
         check_useless_deletions_stop(world)?;
     }
@@ -142,7 +150,14 @@ pub fn check_space_comes_back(world: &mut World) -> Checked {
     let root = world.root.clone();
     let key_files = key_files(world);
     segments.retain(|file| !key_files.contains(file));
+    segments.retain(|(path, _)| !path.ends_with(".spanlog/mirror/mirrors"));
+    let mirrors = segments.extract_if(.., |(path, _)| is_redundant(path)).count();
+    if world.options.redundancy != Redundancy::None {
+        // What an opening has set aside after a gap stays until the log has passed its position.
+        segments.retain(|(path, _)| !path.ends_with(format!(".spanlog/aside/{start:020}")));
+    }
     ensure!(Space, segments.len() == 1, "segments are left: {segments:?}");
+    ensure!(Space, mirrors <= 1, "{mirrors} mirrors are left");
     let mut saved = files(world.mem.as_ref(), &root.join(".spanlog/saved"));
     for dir in &world.dirs {
         saved.extend(files(world.mem.as_ref(), &dir.with_extension("aside")));

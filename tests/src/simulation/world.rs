@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use spanlog::config::{Placement, Role};
+use spanlog::config::{Placement, Redundancy, Role};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Clock, Disk, File, MemDisk};
 use spanlog::{Batch, CursorOptions, Durability, Error, ErrorKind, Options, Store};
@@ -19,6 +19,7 @@ use super::jobs::Worker;
 use super::maintenance::Backup;
 use super::model::{Ack, JOBS, Model, State, TOPICS};
 use super::policy::giving;
+use super::redundancy::random_redundancy;
 use super::view::View;
 use super::{Coverage, Fault, Operation};
 use crate::fault_disk::{Conditions, FaultDisk, SilentFault};
@@ -60,6 +61,8 @@ pub struct World {
     pub skew_ms: i64,
     /// How much older a message may seem because of steps of the clock that a store cannot notice.
     pub drift_ms: i64,
+    /// True once a disk was full or has failed, or another program has interfered.
+    pub has_had_bad_disk: bool,
     /// True once the clock has had a fault, after which messages may expire late.
     pub has_had_wrong_clock: bool,
     /// Set by the first fault of the clock: how far it has stepped ahead. That is added to
@@ -135,13 +138,14 @@ impl World {
         cursor_options.max_attempts = max_attempts;
         cursor_options.hold_bytes = hold_bytes;
         let clock = Arc::new(Clock::manual(START_MS));
-        let world = Self {
+        let mut world = Self {
             operations,
             mem: Arc::new(MemDisk::with_limits(random_limits(&mut rng))),
             scheduler: Scheduler::new(&clock, rng.fork()),
             clock,
             skew_ms: 0,
             drift_ms: 0,
+            has_had_bad_disk: false,
             has_had_wrong_clock: false,
             ahead_ms: None,
             may_lack_ids: false,
@@ -177,6 +181,11 @@ impl World {
             _real_root: real_root,
             rng,
         };
+        if world.has_many_disks && world.dirs.len() > 1 {
+            // A clone, so that the seeds of other stores stay the same.
+            world.options.redundancy = random_redundancy(&mut world.rng.clone().fork());
+            world.model.heals = world.options.redundancy != Redundancy::None;
+        }
         world.mounts().iter().for_each(|mount| world.mem.set_capacity(mount, UNLIMITED_BYTES));
         world
     }
@@ -187,7 +196,8 @@ impl World {
         let disks = format!("many disks {}, sparse {}", self.has_many_disks, self.is_sparse);
         let sizes = format!("segments of {segment_size}, {max_maps} maps");
         let options = format!("{durability:?}, {sizes}, retention {retention:?}, shared {shared}");
-        format!("{options}, {disks}, {:?}", self.mem.limits())
+        let redundancy = self.options.redundancy;
+        format!("{options}, redundancy {redundancy}, {disks}, {:?}", self.mem.limits())
     }
 
     /// Adds a line to the trace.
@@ -420,7 +430,7 @@ impl World {
         }
     }
 
-    fn rewind_model(&mut self, end: u64) -> Checked {
+    pub fn rewind_model(&mut self, end: u64) -> Checked {
         // Its log may have a part that the store no longer has.
         self.snapshot.take_if(|snapshot| snapshot.end > end);
         let before = self.model.messages.clone();
@@ -492,7 +502,15 @@ impl World {
             self.mem.kill()
         });
         self.scheduler = self.scheduler.stop();
-        self.lost_power |= loses_power;
+        self.lost_power |= loses_power || self.may_drop_unflushed();
+    }
+
+    /// Returns true if an opening may lack a disk, and then ends the log after its durable records.
+    pub fn may_drop_unflushed(&self) -> bool {
+        let Conditions { failing, unmounted, .. } = &self.conditions;
+        let may_lack_disk =
+            !failing.is_empty() || unmounted.is_some() || self.has(Fault::FailingCall);
+        may_lack_disk && self.options.redundancy != Redundancy::None
     }
 
     /// Ends all processes at once.

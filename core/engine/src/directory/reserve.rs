@@ -50,6 +50,9 @@ impl Reserve {
                 }
                 file.link(&path)?;
             } else if let Err(error) = fill_holes(self.machine.disk.as_ref(), &path) {
+                if lacks_space(&error) {
+                    return Err(error);
+                }
                 log::debug!("cannot give the reserve for metadata its blocks: {error}");
             }
         }

@@ -105,8 +105,11 @@ fn reopen(log: &Log, mirror: &Arc<Mirror>, durable: Position) -> Result<OpenMirr
         let is_current = has_record_end(file.as_ref(), trusted)?;
         Ok((file, is_current))
     })?;
-    // The file may be an older copy, as from a snapshot of its disk.
-    let copied = if is_current { range.start + trusted } else { range.start };
+    let mut copied = range.start + trusted;
+    if !is_current {
+        // The file may be an older copy, as from a snapshot of its disk.
+        copied = end_of_records(&log.directories, &mirror.file, range.start..copied)?.min(copied);
+    }
     let inherited = copied..range.start + rest;
     mirror.set_end(end_of_records(&log.directories, &mirror.file, inherited)?);
     let named = Some(Arc::clone(mirror));

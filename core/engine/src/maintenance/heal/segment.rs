@@ -172,6 +172,8 @@ impl<'a> SegmentHealer<'a> {
         let first = if is_sick { self.relocate() } else { self.patch(&old, range) };
         match &first {
             Ok(true) => return Ok(()),
+            // The healer begins again with that mirror.
+            Ok(false) if self.misses_a_mirror() => return Ok(()),
             Err(error) if error.kind() == ErrorKind::Foreign => return first.map(drop),
             Err(error) => log::debug!("healing the records at {} otherwise: {error}", range.start),
             Ok(false) => {}

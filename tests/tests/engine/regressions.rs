@@ -449,6 +449,21 @@ fn a_sparse_copy_of_the_reserve_gets_its_blocks() {
 }
 
 #[test]
+fn a_reserve_of_the_wrong_length_is_replaced() {
+    // The store allocated all blocks of a long sparse file, which filled the disk.
+    let (mem, disk) = disks();
+    open(&disk, options()).unwrap().close().unwrap();
+    let path = Path::new(ROOT).join(".spanlog/reserve-1");
+    let length = || mem.stat(&path).unwrap().unwrap().len;
+    let expected = length();
+    for wrong in [0, 1 << 20] {
+        mem.write(&path, &vec![0; wrong]);
+        open(&disk, options()).unwrap().close().unwrap();
+        assert_eq!(length(), expected);
+    }
+}
+
+#[test]
 fn cleaning_deletes_nothing_at_the_file_size_limit() {
     // With that limit, a segment was deleted before the offsets of its queues were durable.
     let (_mem, disk) = disks();

@@ -1,8 +1,8 @@
 //! Stores from untrusted sources. Any file may be a link, a FIFO, a directory or extremely long. No
-//! call may block, and nothing outside of the store may change.
+//! call may block or fill the disk, and nothing outside of the store may change.
 
 use std::fs::{self, File};
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -10,6 +10,9 @@ use spanlog::repair::{RepairPlan, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, Store};
 
 const SECRET: &[u8] = b"my only copy";
+
+/// A store of these tests needs less disk space than this.
+const MAX_ALLOCATED_BYTES: u64 = 32 << 20;
 
 fn options() -> Options {
     Options::new().segment_size(1 << 16).queue_file_size(2000).background(false)
@@ -44,6 +47,18 @@ fn contents(dir: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
     found
 }
 
+/// Returns the disk space of everything at or below `path`, without following links.
+fn allocated_bytes(path: &Path) -> u64 {
+    let metadata = fs::symlink_metadata(path).unwrap();
+    let mut bytes = metadata.blocks() * 512;
+    if metadata.is_dir() {
+        for entry in fs::read_dir(path).unwrap() {
+            bytes += allocated_bytes(&entry.unwrap().path());
+        }
+    }
+    bytes
+}
+
 fn copy(from: &Path, to: &Path) {
     let _ = fs::remove_dir_all(to);
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
@@ -52,11 +67,13 @@ fn copy(from: &Path, to: &Path) {
 /// Creates something unexpected at the path of a file.
 type Trap = fn(&Path, outside: &Path);
 
-const TRAPS: [(&str, Trap); 5] = [
+const TRAPS: [(&str, Trap); 6] = [
     ("link", |path, outside| symlink(outside.join("secret"), path).unwrap()),
     ("dangling link", |path, outside| symlink(outside.join("new"), path).unwrap()),
     ("FIFO", |path, _| assert!(Command::new("mkfifo").arg(path).status().unwrap().success())),
     ("directory", |path, _| fs::create_dir(path).unwrap()),
+    // First, so that a store that allocates such files fails before it takes the whole disk.
+    ("long file", |path, _| File::create(path).unwrap().set_len(2 * MAX_ALLOCATED_BYTES).unwrap()),
     ("endless file", |path, _| File::create(path).unwrap().set_len(1 << 40).unwrap()),
 ];
 
@@ -64,6 +81,8 @@ const TRAPS: [(&str, Trap); 5] = [
 fn check(untrusted: &Path, outside: &Path, context: &str) {
     let before = contents(outside);
     let outcome = use_store(untrusted);
+    let allocated = allocated_bytes(untrusted);
+    assert!(allocated < MAX_ALLOCATED_BYTES, "{context}: the store takes {allocated} bytes");
     if let Ok(mut verification) = Verification::new(untrusted, &options()) {
         let _ = verification.run();
     }

@@ -39,17 +39,11 @@ impl Reserve {
     }
 
     fn allocate(&self) -> Result<()> {
+        let disk = self.machine.disk.as_ref();
         for path in reserve_paths(&self.machine.root) {
-            if self.machine.disk.stat(&path)?.is_none() {
-                let dir = self.machine.root.join(PRIVATE_DIR);
-                let file = self.machine.disk.create_reserved(&dir, FILE_BYTES)?;
-                if cfg!(fallbacks) && !file.is_reserved() {
-                    // On macOS, only writing allocates the blocks.
-                    file.write_at(0, &vec![0; FILE_BYTES as usize])?;
-                    file.sync()?;
-                }
-                file.link(&path)?;
-            } else if let Err(error) = fill_holes(self.machine.disk.as_ref(), &path) {
+            if disk.stat(&path)?.is_none() {
+                self.create(&path)?;
+            } else if let Err(error) = self.renew(&path) {
                 if lacks_space(&error) {
                     return Err(error);
                 }
@@ -58,6 +52,30 @@ impl Reserve {
         }
         self.is_complete.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    fn create(&self, path: &Path) -> Result<()> {
+        let dir = self.machine.root.join(PRIVATE_DIR);
+        let file = self.machine.disk.create_reserved(&dir, FILE_BYTES)?;
+        if cfg!(fallbacks) && !file.is_reserved() {
+            // On macOS, only writing allocates the blocks.
+            file.write_at(0, &vec![0; FILE_BYTES as usize])?;
+            file.sync()?;
+        }
+        file.link(path)
+    }
+
+    /// Gives an existing file its blocks. A copy of the root may have made it sparse.
+    fn renew(&self, path: &Path) -> Result<()> {
+        let disk = self.machine.disk.as_ref();
+        let file = disk.open(path, Access::Write)?;
+        // Its length is untrusted, and allocating all of it could fill the disk.
+        if file.len_bytes() != FILE_BYTES {
+            drop(file);
+            release(disk, path)?;
+            return self.create(path);
+        }
+        if file.overwrites_in_place() && !file.is_reserved() { file.reserve() } else { Ok(()) }
     }
 
     /// Returns the total length of the files that exist, in bytes.
@@ -88,12 +106,6 @@ impl Reserve {
         }
         outcome
     }
-}
-
-/// Allocates the blocks of a file of the reserve. A copy of the root may have made it sparse.
-fn fill_holes(disk: &dyn Disk, path: &Path) -> Result<()> {
-    let file = disk.open(path, Access::Write)?;
-    if file.overwrites_in_place() && !file.is_reserved() { file.reserve() } else { Ok(()) }
 }
 
 /// Like [`Reserve::write`], for the store at `root` before it is open.

@@ -65,7 +65,7 @@ impl RocketmqCheckpoint {
     ) -> Result<()> {
         let path = root.join(CHECKPOINT);
         let mut page = disk.read(&path)?.unwrap_or_default();
-        page.resize(page.len().max(LEN), 0);
+        page.resize(LEN, 0);
         if let Some(time) = index_ms {
             bytes::put(&mut page, INDEX_TIME, &time.to_be_bytes());
         }

@@ -16,7 +16,7 @@ const SKIP_PREFIX: &str = "skipped: ";
 const SLOWEST_COUNT: usize = 5;
 
 /// The summary repeats this much of each failure, because a service may keep only the end of a log.
-const REASON_LINES: usize = 20;
+pub const REASON_LINES: usize = 20;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {

@@ -17,7 +17,7 @@ use anyhow::{Context, Result, bail, ensure};
 use xshell::{Cmd, Shell};
 
 use crate::environment;
-use crate::results::{self, Outcome, TestResult};
+use crate::results::{self, Outcome, REASON_LINES, TestResult};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -150,7 +150,7 @@ impl<'a> Step<'a> {
             Ok(()) => Outcome::Passed,
             Err(error) => {
                 self.print_failure(&error);
-                Outcome::Failed(format!("{error:#}"))
+                Outcome::Failed(format!("{error:#}\n{}", self.end_of_log(REASON_LINES - 1)))
             }
         };
         self.record(name, outcome, self.elapsed.get() - before);
@@ -203,7 +203,8 @@ impl<'a> Step<'a> {
     fn finish(&self, outcome: Result<()>) -> bool {
         if let Err(error) = outcome {
             self.print_failure(&error);
-            self.record(&format!("{error:#}"), Outcome::Failed(String::new()), Duration::ZERO);
+            let outcome = Outcome::Failed(self.end_of_log(REASON_LINES));
+            self.record(&format!("{error:#}"), outcome, Duration::ZERO);
         }
         let prefix = format!("{}: ", self.name);
         let mut tests = self.session.results();

@@ -48,10 +48,6 @@ pub struct RepairArgs {
     pub store: StoreArgs,
 }
 
-/// Maximum number of repair rounds. Resizing a segment file can reveal corrupt records, which the
-/// next round repairs. Healing them from mirrors takes a round of its own.
-const MAX_ROUNDS: usize = 4;
-
 /// The repairs carried out so far.
 #[derive(Debug, Default)]
 struct Done {
@@ -68,7 +64,7 @@ pub fn run(args: &RepairArgs, output: &mut Output) -> Outcome<()> {
         verification.findings().iter().try_for_each(|finding| print_finding(finding, output))?;
         print_plan(&plan, args.apply.is_given, output)?;
     }
-    for _ in 0..MAX_ROUNDS {
+    for _ in 0..RepairPlan::MAX_ROUNDS {
         if !args.apply.is_given || plan.is_empty() {
             break;
         }

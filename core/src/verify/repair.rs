@@ -235,6 +235,15 @@ pub struct RepairPlan {
 }
 
 impl RepairPlan {
+    /// The number of plans that a repair can need, each from a new verification. A segment passes
+    /// through these stages in order, and each one reveals what the next has to do:
+    ///
+    /// 1. [`RepairAction::FinishMove`] leaves it one file.
+    /// 2. [`RepairAction::Resize`] or [`RepairAction::Renew`] makes all of that file readable.
+    /// 3. [`RepairAction::Heal`] takes the corrupt records from a mirror or a parity.
+    /// 4. [`RepairAction::Pad`] gives up the rest.
+    pub const MAX_ROUNDS: usize = 4;
+
     /// Creates a plan from a completed verification. The plan is empty while a directory or a part
     /// of the log is missing, unless the options allow offline directories.
     ///

@@ -22,9 +22,6 @@ use crate::fault_disk::{Conditions, FaultDisk, Operation};
 
 pub const BACKUP_ROOT: &str = "/backup";
 
-/// As in `spanlog repair`: resizing a file can reveal corrupt records, and mirrors may heal some.
-const MAX_REPAIRS: usize = 4;
-
 /// A backup on another machine.
 #[derive(Debug)]
 pub struct Backup {
@@ -680,7 +677,7 @@ pub fn repair(world: &mut World, options: &Options) -> Checked<Verification> {
 
 /// Like [`repair`], on a disk that may have faults.
 pub fn repair_on(world: &mut World, disk: &FaultDisk, options: &Options) -> Checked<Verification> {
-    for _ in 0..MAX_REPAIRS {
+    for _ in 0..RepairPlan::MAX_ROUNDS {
         let verification = verify(disk, &world.clock, &world.root, Some(options))?;
         let plan = RepairPlan::of(&verification)?;
         if plan.is_empty() {

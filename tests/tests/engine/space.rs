@@ -381,6 +381,17 @@ fn another_program_that_fills_the_root_has_segments_deleted_only_if_that_helps()
 }
 
 #[test]
+fn short_files_of_queues_count_with_the_blocks_that_they_free() {
+    let pinned = Pinned::Queues;
+    let (disk, store) = pinned.open(options().queue_file_size(200));
+    for _ in 0..6 {
+        pinned.put(&store).unwrap();
+    }
+    assert!(store.deleted_segments().unwrap().is_empty());
+    assert!(fill_root(&disk, &store, || put_keyed(&store)));
+}
+
+#[test]
 fn no_segment_is_deleted_for_a_full_root_if_the_key_index_can_move() {
     let (disk, store) = with_small_root(options());
     for _ in 0..80 {

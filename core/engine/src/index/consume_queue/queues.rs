@@ -134,7 +134,8 @@ pub(crate) fn file_bytes_before(queues: &Queues, start: Position) -> u64 {
         }
     }
     let blocks = if emptied > queues.storage.limits.expired_queues { emptied as u64 } else { 0 };
-    files.saturating_mul(queues.storage.file_len()).saturating_add(blocks * BLOCK_BYTES)
+    let file_bytes = queues.storage.file_len().next_multiple_of(BLOCK_BYTES);
+    files.saturating_mul(file_bytes).saturating_add(blocks * BLOCK_BYTES)
 }
 
 /// Returns true if a saved queue is valid. Topics are used as directory names.

@@ -207,6 +207,8 @@ pub struct Conditions {
     pub protected: Option<PathBuf>,
     /// A directory of another user. Nothing below it can be created, removed or opened for writing.
     pub foreign: Option<PathBuf>,
+    /// A directory whose names cannot be flushed.
+    pub unflushable: Option<PathBuf>,
 }
 
 impl Conditions {
@@ -299,6 +301,7 @@ impl Plan {
         let fails = match operation {
             Operation::Stat => false,
             Operation::Read if has_bad_sector => true,
+            Operation::SyncDir if conditions.unflushable.as_deref() == Some(path) => true,
             Operation::ReadAt | Operation::Map => {
                 conditions.shut_down.iter().any(|dir| path.starts_with(dir))
             }

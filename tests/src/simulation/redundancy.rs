@@ -54,8 +54,7 @@ pub fn check_any_disk_may_die(world: &mut World) -> Checked {
     if inspection.redundancy.protection != Protection::Protected || !is_sound {
         return Ok(());
     }
-    // The name of a mirror cannot become durable while the flushes of its folder fail.
-    let loses_power = world.rng.bool() && !world.faults.contains(&Fault::FailingCall);
+    let loses_power = world.rng.bool();
     let mut rng = world.rng.fork();
     let whole = if loses_power { world.mem.crash(&mut || rng.bool()) } else { world.mem.kill() };
     let rest = whole.kill();

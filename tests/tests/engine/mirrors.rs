@@ -102,6 +102,19 @@ fn a_flush_puts_each_record_on_two_disks() {
 }
 
 #[test]
+fn a_mirror_protects_nothing_until_its_name_is_durable() {
+    let (machine, store) = filled(mirrored());
+    store.close().unwrap();
+    let unflushable = mirror_files(machine.mem.as_ref())[0].parent().map(Path::to_owned);
+    machine.disk.set_conditions(Conditions { unflushable, ..Conditions::default() });
+    let store = machine.open(mirrored());
+    assert_ne!(protection(&store), Protection::Protected);
+    machine.disk.set_conditions(Conditions::default());
+    settle(&machine, &store);
+    assert_protected(&machine.mem.crash(&mut || false), &store);
+}
+
+#[test]
 fn a_store_without_the_option_has_no_files_for_it() {
     let (machine, store) = filled(options());
     settle(&machine, &store);

@@ -1,8 +1,9 @@
 //! Makes the folders of the mirrors agree with the log: when it is opened, and when a directory is
 //! added or returns.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::guard::{MirrorGuard, is_on, lacks_records, limit_for};
@@ -42,6 +43,7 @@ pub(crate) fn open_mirrors(log: &Log, found: FoundMirrors, flushed: Position) {
             guard.void(id, durable);
         }
     }
+    let unflushed = flush_folders(log, &found.listed);
     let snapshot = log.snapshot();
     for mirror in snapshot.mirrors() {
         let file = &mirror.file;
@@ -56,6 +58,9 @@ pub(crate) fn open_mirrors(log: &Log, found: FoundMirrors, flushed: Position) {
         } else if !mirror.is_complete() && has_segment && file.end() <= durable {
             // The log has passed its segment without a flush, as before an abandoned range.
             guard.discard(mirror);
+        } else if unflushed.contains(&file.directory()) && !snapshot.depends_on(mirror) {
+            // A review finds a complete one again. A partial one would miss the next flush.
+            if mirror.is_complete() { guard.forget(mirror) } else { guard.discard(mirror) }
         } else if !mirror.is_complete() && has_segment {
             match reopen(log, mirror, durable) {
                 Ok(open) => guard.state.open.push(open),
@@ -66,6 +71,33 @@ pub(crate) fn open_mirrors(log: &Log, found: FoundMirrors, flushed: Position) {
             }
         }
     }
+}
+
+/// Flushes the `folders` that have mirrors, and returns the directories in which that fails.
+fn flush_folders(log: &Log, folders: &BTreeMap<u64, Option<PathBuf>>) -> Vec<u64> {
+    let mut failed = Vec::new();
+    for (&id, folder) in folders {
+        if let Some(folder) = folder
+            && log.snapshot().has_mirror_in(id)
+            && let Err(error) = flush_folder(log, id, folder)
+        {
+            log::warn!("the mirrors in {} protect nothing yet: {error}", folder.display());
+            failed.push(id);
+        }
+    }
+    failed
+}
+
+/// Makes the names in the `folder` of the directory `id` durable. A mirror that was found there
+/// protects nothing before that: the flush of its name may have failed, or never have begun.
+fn flush_folder(log: &Log, id: u64, folder: &Path) -> Result<()> {
+    let drives = log.directories.drives();
+    if !drives.is_writable(id) {
+        return Ok(());
+    }
+    let disk = drives.disk_of(id);
+    let folder = folder.to_owned();
+    drives.call(id, move || disk.sync_dir(&folder))
 }
 
 /// Returns true if a segment has no sound mirror on another disk, although an earlier process may
@@ -209,6 +241,11 @@ fn review(log: &Log, row: &Directory, valid_end: Position, is_on: bool) -> Resul
         } else if drives.is_writable(id) {
             remove_void(log, &found)?;
         }
+    }
+    if let Some(folder) = &path
+        && !valid.is_empty()
+    {
+        flush_folder(log, id, folder)?;
     }
     if !is_on && valid.is_empty() && !log.snapshot().has_mirror_in(id) && drives.is_writable(id) {
         let disk = drives.disk_of(id);

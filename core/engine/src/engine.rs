@@ -4,7 +4,7 @@ pub mod append;
 pub mod backfill;
 pub mod background;
 pub mod bridges;
-pub(crate) mod ceilings;
+pub mod ceilings;
 pub mod changes;
 mod close;
 mod configure;

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::retention::Usage;
+use spanlog_engine::engine::ceilings::add_directory;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::index::missing::Restoration;
 use spanlog_engine::log::LogState;
@@ -18,7 +19,7 @@ use crate::store::LocalStore;
 impl LocalStore {
     pub(crate) fn add_directory(&self, options: &DirectoryOptions) -> Result<()> {
         self.check_changeable()?;
-        self.engine.directories().add(options)?;
+        add_directory(&self.engine, options)?;
         self.journal.bound_calls();
         self.mover.replan();
         Ok(())

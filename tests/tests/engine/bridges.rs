@@ -13,7 +13,7 @@ use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
-    QUEUES, ROOT, TOPIC, append, bare_options, check, fixed_clock, numbers, open, options,
+    QUEUES, ROOT, TOPIC, append, bare_options, check, fixed_clock, forget_end, numbers, open, options,
     survivors, try_append,
 };
 
@@ -274,10 +274,81 @@ fn ceilings_begin_with_the_second_disk() {
     let (machine, store) = running(bare_options());
     assert!(machine.mem.stat(Path::new(CEILINGS)).unwrap().is_none());
     store.add_directory(&"/d1".into()).unwrap();
-    store.run(Task::Checkpoint).unwrap();
-    let last = try_append(&store, OLD).unwrap().queue_offset;
-    let machine = without(machine.mem.kill(), &active_directory(&store));
-    assert!(try_append(&machine.open(bare_options()), OLD).unwrap().queue_offset > last);
+    append(&store, OLD..100);
+    let machine = without(machine.mem.kill(), Path::new("/d1"));
+    let store = machine.open(bare_options());
+    append(&store, 100..103);
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, 103);
+}
+
+/// Checks that appends continue if the store is killed now, and any disk is missing afterwards.
+#[track_caller]
+fn check_any_disk_may_be_missing(machine: &Machine, store: &Store) {
+    let last = try_append(store, 999).unwrap().queue_offset;
+    for disk in store.disks().unwrap() {
+        let machine = without(machine.mem.kill(), &disk.path);
+        assert!(try_append(&machine.open(bare_options()), 999).unwrap().queue_offset > last);
+    }
+}
+
+#[test]
+fn appends_continue_after_a_rebuild_of_the_queues() {
+    for lost in [&["consumequeue"][..], &[".spanlog/queues"], &[".spanlog/queues", "checkpoint"]] {
+        let (machine, store) = running(options());
+        store.close().unwrap();
+        lost.iter().for_each(|name| machine.mem.lose(&Path::new(ROOT).join(name)));
+        check_any_disk_may_be_missing(&machine, &machine.open(options()));
+    }
+}
+
+#[test]
+fn appends_continue_after_a_directory_was_abandoned() {
+    for (dir, has_ceilings) in DIRS.into_iter().flat_map(|dir| [(dir, true), (dir, false)]) {
+        let (machine, _store) = running(options());
+        let machine = without(machine.mem.kill(), Path::new(dir));
+        if !has_ceilings {
+            forget_end(&machine.mem);
+        }
+        let store = machine.open(options().allow_offline(true));
+        store.remove_directory(dir).unwrap();
+        check_any_disk_may_be_missing(&machine, &store);
+    }
+}
+
+#[test]
+fn appends_continue_after_a_directory_of_a_running_store_was_abandoned() {
+    for dir in DIRS {
+        let (machine, store) = running(options());
+        store.flush().unwrap();
+        machine.shut_down(Path::new(dir));
+        machine.probe_after(&store, 60_000);
+        store.remove_directory(dir).unwrap();
+        check_any_disk_may_be_missing(&machine, &store);
+    }
+}
+
+#[test]
+fn appends_continue_after_an_interrupted_opening_or_close() {
+    let (first, store) = running(options());
+    let dir = active_directory(&store);
+    store.close().unwrap();
+    for nth in 1.. {
+        assert!(nth < 10_000, "the store never opens and closes");
+        let mem = Arc::new(first.mem.kill());
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        disk.fail_from(nth);
+        let is_done = open(&disk, options()).is_ok_and(|store| store.close().is_ok());
+        let image = if nth % 3 == 0 { mem.kill() } else { mem.crash(&mut || nth % 3 == 1) };
+        let machine = without(image, &dir);
+        let store = machine.open(options());
+        append(&store, OLD..ALL);
+        bring_back(&machine, &store);
+        check_whole(&machine.mem, &store, ALL);
+        if is_done {
+            return;
+        }
+    }
 }
 
 #[test]

@@ -16,7 +16,6 @@ use super::losses::reconcile_losses;
 use crate::base::offsets::Position;
 use crate::base::ranges::without;
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::{OFFSET_TABLE, private_dir};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::backfill::{self, Run};
 use crate::index::consume_queue::placeholders::{Absence, resolve};
@@ -308,15 +307,9 @@ fn end_backfill(engine: &Engine) -> Result<()> {
     reconcile_losses(engine).map(drop)
 }
 
-/// Returns the table that the writing process has saved last, if it is valid.
-pub(crate) fn read_offset_table(engine: &Engine) -> Result<Option<OffsetTable>> {
-    let bytes = engine.disk.read(&private_dir(&engine.root).join(OFFSET_TABLE))?;
-    Ok(OffsetTable::decode(&bytes.unwrap_or_default()))
-}
-
 /// Learns from the offset table how far the writing process has got.
 fn follow_writer(engine: &Engine) -> Result<()> {
-    let table = read_offset_table(engine)?;
+    let table = OffsetTable::read(engine.disk.as_ref(), &engine.root)?;
     let Some(table) = table.filter(|table| table.last.is_some()) else { return Ok(()) };
     for queue in engine.queues.all().iter().filter(|queue| awaits_backfill(queue)) {
         let name = (queue.topic().to_owned(), queue.id());

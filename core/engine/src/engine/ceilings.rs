@@ -1,16 +1,20 @@
 //! Keeps the ceilings of the log in agreement with its queues and checkpoints.
+//!
+//! They are written before the log can reach a disk that may be missing after a crash: by an
+//! opening, before a directory is added, and before a log continues after its abandoned end.
 
 use std::sync::atomic::Ordering;
 
 use super::Engine;
 use crate::base::offsets::Position;
-use crate::directory::Directories;
+use crate::directory::{ChangeGuard, Directories};
 use crate::error::Result;
 use crate::files::ceilings::SavedCeilings;
 use crate::files::{CEILINGS, private_dir};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::{Bounds, ConsumeQueue, is_forgotten, is_valid_queue};
 use crate::log::{Ceiling, LogState, WrittenBy, is_replicated};
+use crate::options::DirectoryOptions;
 
 /// No more segments count as missing at the end. An invalid file must not use up the memory.
 pub(crate) const MAX_MISSING_SEGMENTS: u64 = 1024;
@@ -41,52 +45,69 @@ pub(super) fn raise_ceiling(engine: &Engine, queue: &ConsumeQueue, end: u64) -> 
 }
 
 /// Replaces the ceilings of an earlier process. The queues have continued from `table`, or were
-/// rebuilt. Requires: nothing was appended yet.
+/// rebuilt. Requires: the end of the log is known, and nothing was appended yet.
 pub(crate) fn open_ceilings(engine: &Engine, table: Option<&OffsetTable>) -> Result<()> {
-    let log = &engine.log;
-    // Those of the missing records are still needed.
-    if engine.options.read_only || log.status.is(LogState::EndMissing) {
-        return Ok(());
+    if are_wanted(engine) {
+        let Err(error) = start_ceilings(engine, table) else { return Ok(()) };
+        log::debug!("cannot write the ceilings yet: {error}");
     }
-    if !are_wanted(engine) {
-        return log.ceilings.remove();
-    }
-    let mut rows = Vec::new();
-    for queue in engine.queues.all() {
-        if queue.had_messages() && table.is_none_or(|table| is_ahead(&queue, table)) {
-            rows.push(lowest(engine, &queue, queue.next()));
-        }
-    }
-    let start = table.map_or(log.start(), |table| table.position);
-    let Err(error) = log.ceilings.start(start..engine.segments_end(), &rows) else { return Ok(()) };
-    log::debug!("cannot write the ceilings yet: {error}");
-    log.ceilings.remove()
+    engine.log.ceilings.remove()
 }
 
-/// Begins or ends keeping ceilings, after a failure or a change of the store. Returns true if they
-/// have begun: recovery can use them only after a checkpoint.
-pub(crate) fn renew_ceilings(engine: &Engine) -> Result<bool> {
+/// Adds directories like [`Directories::add`]. A store on one disk begins to keep ceilings first.
+pub fn add_directory(engine: &Engine, options: &DirectoryOptions) -> Result<()> {
+    engine.directories.add_after(options, |change| {
+        if let Err(error) = resume_ceilings(engine, change) {
+            log::debug!("cannot write the ceilings yet: {error}");
+        }
+    })
+}
+
+/// Begins or ends keeping ceilings, after a failure or a change of the store.
+pub(crate) fn renew_ceilings(engine: &Engine) -> Result<()> {
+    if engine.log.ceilings.are_kept() == are_wanted(engine) {
+        return Ok(());
+    }
+    // They may be meant for a directory that is being added.
+    let Some(change) = engine.directories.try_change() else { return Ok(()) };
+    if are_wanted(engine) { resume_ceilings(engine, &change) } else { engine.log.ceilings.stop() }
+}
+
+/// Begins to keep ceilings in an open store, if it can and does not yet.
+fn resume_ceilings(engine: &Engine, _: &ChangeGuard<'_>) -> Result<()> {
     let log = &engine.log;
-    if log.ceilings.are_kept() == are_wanted(engine) || log.status.is(LogState::EndMissing) {
-        return Ok(false);
+    if log.ceilings.are_kept() || log.status.is(LogState::EndMissing) || is_replicated(log) {
+        return Ok(());
     }
     log.ceilings.stop()?;
     if engine.directories.drives().root_failure().is_some() {
-        return Ok(false);
+        return Ok(());
     }
-    let queues = &engine.queues;
-    let has_begun = log.between_appends(|| -> Result<bool> {
-        if !are_wanted(engine) {
-            return Ok(false);
+    // Without the checkpoint lock, a queue could be forgotten and begin again below its saved end.
+    let _checkpoint = engine.checkpoints.floors.lock();
+    let table =
+        OffsetTable::read(engine.disk.as_ref(), &engine.root)?.filter(|table| table.last.is_some());
+    start_ceilings(engine, table.as_ref())
+}
+
+/// Writes ceilings for the records after `table`, or for all of them.
+fn start_ceilings(engine: &Engine, table: Option<&OffsetTable>) -> Result<()> {
+    let log = &engine.log;
+    log.between_appends(|| {
+        // It may have been fenced meanwhile.
+        if is_replicated(log) {
+            return Ok(());
         }
-        queues.all().iter().for_each(|queue| queue.ceiling.store(0, Ordering::Relaxed));
-        log.ceilings.start(log.appended()..engine.segments_end(), &[])?;
-        Ok(true)
-    })?;
-    if has_begun {
-        engine.flush_and_index_to(log.appended())?;
-    }
-    Ok(has_begun)
+        let mut rows = Vec::new();
+        for queue in engine.queues.all() {
+            queue.ceiling.store(0, Ordering::Relaxed);
+            if queue.had_messages() && table.is_none_or(|table| is_ahead(&queue, table)) {
+                rows.push(lowest(engine, &queue, queue.next()));
+            }
+        }
+        let start = table.map_or(log.start(), |table| table.position);
+        log.ceilings.start(start..engine.segments_end(), &rows)
+    })
 }
 
 /// Lowers the ceilings of the queues that are idle, or whose ends are in `table`, which is durable.

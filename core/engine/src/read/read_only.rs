@@ -24,7 +24,6 @@ use crate::directory::{
 };
 use crate::disk::{is_device_error, is_not_found, ok_unless_exhausted};
 use crate::engine::Engine;
-use crate::engine::backfill::read_offset_table;
 use crate::engine::background::{Next, Workers};
 use crate::engine::bridges::bridged_end;
 use crate::engine::deletions::load_deletions;
@@ -38,7 +37,7 @@ use crate::files::segment::{
     Prefix, PrefixState, Segment, SegmentList, SegmentLocation, is_mirror,
 };
 use crate::files::{ACKNOWLEDGED, WATERMARKS, private_dir};
-use crate::index::checkpoint::MissingRange;
+use crate::index::checkpoint::{MissingRange, OffsetTable};
 use crate::index::consume_queue::placeholders::adopt_files;
 use crate::index::consume_queue::{forget, shorten};
 use crate::log::{Scan, StopReason, read_acknowledged};
@@ -419,7 +418,7 @@ impl ReadOnlyView {
         if !seen.awaits_bridge {
             return Ok(());
         }
-        let table = read_offset_table(engine)?;
+        let table = OffsetTable::read(engine.disk.as_ref(), &engine.root)?;
         let Some(table) = table.filter(|table| table.last.is_some() && end <= table.position)
         else {
             return Ok(());
@@ -862,7 +861,8 @@ fn end_of(view: &MessageView<'_>) -> Position {
 fn refresh_queues(engine: &Engine) -> Result<()> {
     engine.queues.refresh(engine.log.start(), &|| {
         // During a backfill, a minimum offset is not that of the first message.
-        let table = read_offset_table(engine)?.filter(|table| table.backfill.is_none());
+        let table = OffsetTable::read(engine.disk.as_ref(), &engine.root)?
+            .filter(|table| table.backfill.is_none());
         Ok(table.map(|table| table.queues).unwrap_or_default())
     })
 }

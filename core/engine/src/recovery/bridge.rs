@@ -47,22 +47,30 @@ impl Bridge {
         let Some(ceilings) = read_ceilings(&survey.directories)? else {
             return Ok(None);
         };
-        let from = restored.unwrap_or_default().max(saved.start);
-        let last = survey.offset_table.as_ref().and_then(|table| table.last);
-        let registry = survey.directories.registry();
-        let mut abandoned = registry.lost.iter().chain(&registry.doubtful);
+        let Some(from) = Self::start(survey, restored) else { return Ok(None) };
         let are_current = ceilings.positions.start <= from
             && saved.flushed <= ceilings.positions.end
-            // Otherwise a RocketMQ broker has continued the log.
-            && survey.rocketmq.log_time_ms <= last.map_or(0, |(_, store_ms)| store_ms)
-            && !are_ceilings_void(&survey.directories)
-            && abandoned.all(|range| range.end <= from.get());
-        // Only a log without a checkpoint is replayed as a whole.
-        if !are_current || restored.is_none() && last.is_some() {
+            && !are_ceilings_void(&survey.directories);
+        if !are_current {
             return Ok(None);
         }
         let Some(gaps) = find_gaps(survey, from..ceilings.positions.end) else { return Ok(None) };
         Ok(Some(Self { from, gaps, ceilings, last_read: BTreeMap::new(), placeholders: 0 }))
+    }
+
+    /// Returns the position of the last checkpoint, unless a bridge needs a newer one.
+    pub(super) fn start(survey: &Survey, restored: Option<Position>) -> Option<Position> {
+        let start = survey.watermarks.as_ref().map_or(Position::ZERO, |saved| saved.start);
+        let from = restored.unwrap_or_default().max(start);
+        let last = survey.offset_table.as_ref().and_then(|table| table.last);
+        let registry = survey.directories.registry();
+        let mut abandoned = registry.lost.iter().chain(&registry.doubtful);
+        let is_current = abandoned.all(|range| range.end <= from.get())
+            // Otherwise a RocketMQ broker has continued the log.
+            && survey.rocketmq.log_time_ms <= last.map_or(0, |(_, store_ms)| store_ms)
+            // Only a log without a checkpoint is replayed as a whole.
+            && (restored.is_some() || last.is_none());
+        is_current.then_some(from)
     }
 
     /// Adds the placeholders that precede the next record of the log.

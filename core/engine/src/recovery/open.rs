@@ -417,6 +417,7 @@ impl Survey {
         let restored = self.restore_queues()?;
         let is_restored = restored.is_some();
         let mut bridge = Bridge::plan(&self, restored)?;
+        let needs_checkpoint = is_table_derived || Bridge::start(&self, restored).is_none();
         let built_with_gaps = bridge.is_none() && self.builds_with_gaps(restored);
         if built_with_gaps {
             require_directories(&self, "the queues lack messages that may be there")?;
@@ -505,7 +506,7 @@ impl Survey {
         let stuck = if self.options.read_only {
             Stuck::default()
         } else {
-            self.save(*is_whole, &mut report)?
+            self.save(*is_whole, is_changed, &mut report)?
         };
         self.follow_start(start, &report)?;
 
@@ -558,7 +559,16 @@ impl Survey {
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
         engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));
         engine.log.damage.witness.get_or_init(|| Arc::<Engine>::downgrade(&engine));
-        open_ceilings(&engine, table.as_ref())?;
+        if !engine.options.read_only {
+            // Those of the missing records are still needed.
+            if !engine.log.status.is(LogState::EndMissing) {
+                open_ceilings(&engine, table.as_ref())?;
+            }
+            // Not earlier: once the store no longer counts as closed, only they show its end.
+            if !is_changed {
+                mark_open(engine.disk.as_ref(), &engine.directories, &engine.root.join(ABORT))?;
+            }
+        }
         drop(table);
         if let Some(found) = mirrors {
             continue_mirrors(&engine, found, durable)?;
@@ -568,6 +578,13 @@ impl Survey {
             begin_backfill(&engine);
         }
         let loaded = load(&engine)?;
+        // Otherwise a crash before the first background step would need all disks.
+        if needs_checkpoint
+            && engine.log.ceilings.are_kept()
+            && let Err(error) = Checkpointer::new(&engine).write(false)
+        {
+            log::warn!("cannot write a checkpoint yet: {error}");
+        }
         Ok(Opened { engine, loaded, recovery: report, lock: None })
     }
 
@@ -753,8 +770,9 @@ impl Survey {
     }
 
     /// Saves the result of recovery. After a crash at any point, the next open completes it.
-    /// `is_whole` is true if the store was closed cleanly and there is nothing to truncate.
-    fn save(&mut self, is_whole: bool, report: &mut Recovery) -> Result<Stuck> {
+    /// `is_whole` is true if the store was closed cleanly and there is nothing to truncate. Unless
+    /// it `is_changed` in any way, it still counts as closed afterwards.
+    fn save(&mut self, is_whole: bool, is_changed: bool, report: &mut Recovery) -> Result<Stuck> {
         assert!(!self.options.read_only, "a read-only store saves nothing");
         self.check_end(report.end)?;
         let disk = Arc::clone(&self.disk);
@@ -782,7 +800,9 @@ impl Survey {
             // An earlier process may have created files without syncing their directories.
             directories.sync();
         }
-        mark_open(disk.as_ref(), &directories, &self.abort_path())?;
+        if is_changed {
+            mark_open(disk.as_ref(), &directories, &self.abort_path())?;
+        }
         if let Some(base) = self.end_of_lost(report.end) {
             self.continue_at(base, report)?;
         }

@@ -472,10 +472,8 @@ pub fn checkpoint_step(engine: Arc<Engine>) -> Step {
             written = None;
         }
         lower_ceilings(&engine, None);
-        match renew_ceilings(&engine) {
-            Ok(true) => written = None,
-            Ok(false) => {}
-            Err(error) => log::debug!("cannot renew the ceilings yet: {error}"),
+        if let Err(error) = renew_ceilings(&engine) {
+            log::debug!("cannot renew the ceilings yet: {error}");
         }
         let progress = Progress::of(&engine);
         if written.is_none_or(|written| is_checkpoint_due(&engine, written, progress)) {

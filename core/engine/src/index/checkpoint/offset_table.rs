@@ -2,11 +2,15 @@
 //! need to be replayed.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{NextOffsets, Position};
+use crate::disk::Disk;
+use crate::error::Result;
 use crate::files::envelope::{self, Kind};
+use crate::files::{OFFSET_TABLE, private_dir};
 use crate::index::consume_queue::shortfall::Shortfall;
 use crate::index::consume_queue::{Backfill, Bounds, Times, is_valid_queue};
 
@@ -112,6 +116,12 @@ impl OffsetTable {
         }
         bytes.extend(envelope::encode(Kind::OffsetTable, self));
         bytes
+    }
+
+    /// Returns the table that the store at `root` has saved last, if it is valid.
+    pub(crate) fn read(disk: &dyn Disk, root: &Path) -> Result<Option<Self>> {
+        let bytes = disk.read(&private_dir(root).join(OFFSET_TABLE))?;
+        Ok(Self::decode(&bytes.unwrap_or_default()))
     }
 
     /// Decodes the valid ones of several tables that follow each other.

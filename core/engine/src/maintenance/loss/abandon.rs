@@ -19,7 +19,7 @@ use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
 use crate::engine::bridges::{try_close_bridges, unsealed_file};
-use crate::engine::ceilings::{MAX_MISSING_SEGMENTS, read_ceilings};
+use crate::engine::ceilings::{MAX_MISSING_SEGMENTS, open_ceilings, read_ceilings};
 use crate::engine::deletions::recover_deletions;
 use crate::engine::losses::{
     LossList, assigned_end, forget_present, losses_path, lost_gaps, needs_reopening,
@@ -327,6 +327,7 @@ impl DirectoryRemoval<'_> {
             continue_after_loss(engine)?;
             if is_waiting {
                 resume()?;
+                open_ceilings(engine, None)?;
                 engine.log.status.leave(LogState::EndMissing);
                 recover_deletions(engine)?;
             }

@@ -12,6 +12,7 @@ use spanlog_engine::engine::backfill::{advance_backfill, finish_backfill, is_bac
 use spanlog_engine::engine::background::{
     Next, Step, Workers, checkpoint_step, flush_step, index_step, prepare_step, probe_step,
 };
+use spanlog_engine::engine::losses::offline_gaps;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{ACKNOWLEDGED, LOCK, private_dir, with_remedy};
 use spanlog_engine::log::end_incomplete_segment;
@@ -194,7 +195,8 @@ impl LocalStore {
             || options.replicates() && options.on_damage == OnDamage::Truncate
             || options.on_damage == OnDamage::Refuse && can_refetch(disk.as_ref(), root, options);
         let load = |engine: &Arc<Engine>| {
-            if options.replicates() && !options.allow_offline && !is_member {
+            let needs_whole_log = options.replicates() && !options.allow_offline && !is_member;
+            if needs_whole_log && !offline_gaps(engine).is_empty() {
                 check_present(&engine.directories().all(), "replication needs the whole log")?;
             }
             if options.replicates() {

@@ -182,7 +182,7 @@ fn ends_in_active_segment(survey: &Survey, report: &Recovery) -> bool {
     let checked = report.scanned_from.min(survey.flushed());
     survey.watermarks.is_some()
         // A node may have to truncate its log to any segment.
-        && survey.acknowledged.is_none()
+        && (survey.acknowledged.is_none() || report.offline.is_empty())
         && awaits_files(survey)
         && survey.directories.registry().doubtful.iter().all(|range| range.end <= report.end.get())
         && survey.flushed() <= report.end

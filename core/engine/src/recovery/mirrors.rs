@@ -132,7 +132,8 @@ pub(super) fn complete_from_mirrors(survey: &Survey) -> Result<bool> {
         return Ok(false);
     }
     let partial = partial_mirrors(survey);
-    if let Some(mirror) = partial.iter().find(|mirror| lacks_file(survey, mirror.file.base())) {
+    let needed = partial.iter().find(|mirror| lacks_file(survey, mirror.file.base()));
+    if let Some(mirror) = needed.or_else(|| unacknowledged_mirror(survey)) {
         promote(survey, mirror)?;
         return Ok(true);
     }
@@ -184,17 +185,34 @@ fn first_without_file(survey: &Survey, mut base: Position) -> Position {
     base
 }
 
-/// Returns true if the log may end after its durable records, whatever a missing disk has.
+/// Returns true if the log may end after its durable records, whatever a missing disk has. That
+/// includes the log of a node, which has acknowledged no others.
 fn may_cut(survey: &Survey) -> bool {
-    let is_refused = survey.partial && why_all_are_needed(survey).is_some();
-    // Other nodes decide where the log of a node ends.
-    survey.acknowledged.is_none() && (!is_refused || survey.options.allow_offline)
+    !survey.partial || why_all_are_needed(survey).is_none() || survey.options.allow_offline
 }
 
 /// Returns the end of the last segment with a durable record, if a disk is missing.
 fn durable_limit(survey: &Survey) -> Option<Position> {
     let limit = survey.mirrors.as_ref()?.validity.durable_limit?;
-    if survey.partial && survey.flushed() <= limit && may_cut(survey) { Some(limit) } else { None }
+    // A follower can move its log to a later start without a flush.
+    let reached = survey.watermarks.as_ref().map(|saved| saved.flushed.max(saved.start));
+    if survey.partial && reached <= Some(limit) && may_cut(survey) { Some(limit) } else { None }
+}
+
+/// Returns the mirror of the last missing segment with durable records, if a node may still have to
+/// truncate that. So it cannot merely stand in.
+fn unacknowledged_mirror(survey: &Survey) -> Option<&Arc<Mirror>> {
+    let gap = survey.snapshot.gaps_in(survey.acknowledged?..durable_limit(survey)?).pop()?;
+    survey.snapshot.mirrors_in(&gap).iter().find(|mirror| {
+        let file = &mirror.file;
+        file.end() == gap.end
+            && survey.snapshot.find(file.base()).is_none()
+            && mirror.is_complete()
+            && !mirror.is_computed()
+            && !mirror.is_flawed()
+            && survey.directories.drives().is_writable(file.directory())
+            && !survey.directories.registry().is_given_up(file.base())
+    })
 }
 
 /// Returns the partial mirrors that show where the durable records end, in order.
@@ -221,7 +239,7 @@ fn lacks_file(survey: &Survey, base: Position) -> bool {
     survey.partial && saved.is_some_and(|saved| saved.has_failed(segment.directory(), base))
 }
 
-/// Makes a partial mirror the file of its segment. As after a power failure, the log then lacks the
+/// Makes a mirror the file of its segment. As after a power failure, the log then lacks the
 /// records that were not durable. A missing directory that has them sets them aside.
 fn promote(survey: &Survey, mirror: &Mirror) -> Result<()> {
     let directories = &survey.directories;

@@ -247,7 +247,7 @@ fn require_directories(survey: &Survey, why: &str) -> Result<()> {
 /// Returns true if a missing directory may have a file after `end`, where the log continues.
 fn may_leave_files(survey: &Survey, end: Position) -> bool {
     let is_tidy = survey.clean_end() == Some(end) && survey.snapshot.find(end).is_some();
-    !is_tidy && survey.acknowledged.is_none() && !survey.options.read_only
+    !is_tidy && !survey.options.read_only
 }
 
 /// Completes the segments that have moved or returned. Returns true if files have changed.
@@ -387,7 +387,14 @@ impl Survey {
             }
         }
         if self.partial {
-            return why_all_are_needed(self).map_or(Ok(()), |why| require_directories(self, why));
+            if let Some(why) = why_all_are_needed(self) {
+                return require_directories(self, why);
+            }
+            let offline = self.offline_in(self.start(self.flushed())..self.flushed());
+            if self.acknowledged.is_some() && self.gaps == Gaps::Refused && !offline.is_empty() {
+                return require_directories(self, "replication needs the whole log");
+            }
+            return Ok(());
         }
         let Some(gap) = missing else { return Ok(()) };
         let text = "segments are missing: check that all directories are listed";

@@ -204,8 +204,6 @@ pub(super) fn why_all_are_needed(survey: &Survey) -> Option<&'static str> {
     }
     let why = if survey.watermarks.is_none() {
         "no file shows how long the log was"
-    } else if survey.acknowledged.is_some() {
-        "replication needs the whole log"
     } else if survey.options.on_damage == OnDamage::Truncate || survey.options.adopt {
         "the options adopt and on_damage=truncate need the whole log"
     } else if !survey.directories.registry().directories.iter().any(|row| row.is_writer()) {
@@ -218,7 +216,11 @@ pub(super) fn why_all_are_needed(survey: &Survey) -> Option<&'static str> {
 
 /// Returns true if the opening should try to continue the log without the missing directories.
 pub(super) fn may_continue_partly(survey: &Survey) -> bool {
-    !survey.options.read_only && awaits_files(survey) && why_all_are_needed(survey).is_none()
+    !survey.options.read_only
+        && awaits_files(survey)
+        && why_all_are_needed(survey).is_none()
+        // Other nodes may have the missing records, so a node must not skip their positions.
+        && survey.acknowledged.is_none()
 }
 
 /// Returns true if a node opens its log for writing, and fetches what is missing.

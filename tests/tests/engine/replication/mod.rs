@@ -8,6 +8,7 @@ mod journal;
 mod link;
 mod lost_disks;
 mod lost_files;
+mod mirrors;
 mod policy;
 mod raw;
 mod roles;

@@ -1,0 +1,130 @@
+//! Nodes with mirrors, which continue after a crash without any one of their disks.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use spanlog::internal::disk::Disk;
+use spanlog::report::Protection;
+use spanlog::{ErrorKind, Store};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::machine::DIRS;
+use spanlog_tests::small_store::{append, check};
+
+use super::{Machine, elect, group, pair, report, wait_for, wait_for_copy, wait_for_followers};
+use crate::active_disk::active_directory;
+use crate::mirrors::protection;
+
+const ACKNOWLEDGED: &str = "/store/.spanlog/acknowledged";
+
+fn on_three_disks(machine: &Machine, redundancy: &str) -> Machine {
+    let mut machine = machine.with(&[("redundancy", redundancy)]);
+    machine.options.directories = DIRS.map(Into::into).into();
+    DIRS.iter().for_each(|dir| machine.disk.set_capacity(Path::new(dir), 1 << 30));
+    machine
+}
+
+/// Returns the machine after a power failure, and closes its `store`.
+fn crash(machine: &Machine, store: &Store) -> Machine {
+    wait_for(store, |_| protection(store) == Protection::Protected);
+    let crashed = machine.crashed();
+    store.close().unwrap();
+    crashed
+}
+
+fn without(machine: &Machine, dir: &Path) -> Arc<FaultDisk> {
+    let disk = Arc::new(FaultDisk::new(machine.disk.clone()));
+    disk.set_conditions(Conditions { unmounted: Some(dir.into()), ..Conditions::default() });
+    disk
+}
+
+/// Checks that the disks of a closed node have the messages below `end`, and nothing wrong.
+fn check_returned(machine: &Machine, end: u32) {
+    machine.open().close().unwrap();
+    check(&machine.open_read_only(), 0..end);
+    machine.verify();
+}
+
+#[test]
+fn a_leader_and_its_standby_continue_without_any_disk() {
+    for (min_followers, dir) in DIRS.into_iter().flat_map(|dir| [("0", dir), ("1", dir)]) {
+        let [leader, standby] = pair().map(|machine| on_three_disks(&machine, "mirror"));
+        let machines = [leader.with(&[("min_followers", min_followers)]), standby];
+        let stores = machines.each_ref().map(Machine::open);
+        wait_for_followers(&stores[0], 1);
+        append(&stores[0], 0..100);
+        stores[0].flush().unwrap();
+        wait_for_copy(&stores[1], &stores[0]);
+        let machines = [0, 1].map(|at| crash(&machines[at], &stores[at]));
+        let stores = machines.each_ref().map(|one| one.open_on(without(one, Path::new(dir))));
+        let stores = stores.map(Result::unwrap);
+        wait_for_followers(&stores[0], 1);
+        append(&stores[0], 100..140);
+        stores[0].flush().unwrap();
+        wait_for_copy(&stores[1], &stores[0]);
+        stores.iter().for_each(|store| check(store, 0..140));
+        drop(stores);
+        machines.iter().for_each(|machine| check_returned(machine, 140));
+    }
+}
+
+/// No checkpoint has made the watermark durable.
+#[test]
+fn a_standby_continues_without_segments_that_it_may_have_to_truncate() {
+    for dir in DIRS {
+        let [leader, standby] = pair();
+        let standby = on_three_disks(&standby, "mirror").with(&[("checkpoint_interval", "1h")]);
+        let leader = leader.open();
+        let store = standby.open();
+        let older = standby.disk.read(Path::new(ACKNOWLEDGED)).unwrap().unwrap();
+        append(&leader, 0..100);
+        leader.flush().unwrap();
+        wait_for_copy(&store, &leader);
+        let standby = crash(&standby, &store);
+        standby.disk.write(Path::new(ACKNOWLEDGED), &older);
+        let store = standby.open_on(without(&standby, Path::new(dir))).unwrap();
+        append(&leader, 100..140);
+        leader.flush().unwrap();
+        wait_for_copy(&store, &leader);
+        drop(store);
+        check_returned(&standby, 140);
+    }
+}
+
+#[test]
+fn members_that_all_lack_their_active_disk_elect_a_leader() {
+    let machines = group::<2>().map(|machine| on_three_disks(&machine, "mirror"));
+    let stores = machines.each_ref().map(Machine::open);
+    elect(&stores[0], 1, &[&stores[1]]);
+    append(&stores[0], 0..100);
+    wait_for_copy(&stores[1], &stores[0]);
+    let stores = [0, 1].map(|at| {
+        let dir = active_directory(&stores[at]);
+        let machine = crash(&machines[at], &stores[at]);
+        machine.open_on(without(&machine, &dir)).unwrap()
+    });
+    assert!(stores.iter().all(|store| report(store).can_lead));
+    elect(&stores[1], 2, &[&stores[0]]);
+    append(&stores[1], 100..140);
+    wait_for_copy(&stores[0], &stores[1]);
+    check(&stores[0], 0..140);
+}
+
+#[test]
+fn a_leader_without_mirrors_continues_without_its_active_disk() {
+    for min_followers in ["0", "1"] {
+        let [leader, standby] = pair();
+        let leader = on_three_disks(&leader, "none").with(&[("min_followers", min_followers)]);
+        let stores = [&leader, &standby].map(Machine::open);
+        wait_for_followers(&stores[0], 1);
+        append(&stores[0], 0..100);
+        stores[0].flush().unwrap();
+        let dir = active_directory(&stores[0]);
+        let leader = leader.crashed();
+        drop(stores);
+        let opened = leader.open_on(without(&leader, &dir));
+        known_fault("crash-and-missing-disk-stop-appends", opened.is_ok());
+        let refusal = opened.unwrap_err();
+        assert_eq!((refusal.kind(), refusal.path()), (ErrorKind::Offline, Some(dir.as_path())));
+    }
+}

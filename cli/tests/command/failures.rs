@@ -183,6 +183,8 @@ fn few_file_descriptors_are_sufficient() {
 fn missing_directory_is_offline() {
     let cli = Cli::filled(2000);
     fs::rename(cli.path("b"), cli.path("elsewhere")).unwrap();
+    // Without this file, a broker may have continued the log in the missing directory.
+    fs::remove_file(cli.path("store/checkpoint")).unwrap();
     let error = cli.run("inspect --json").error(7);
     assert_eq!((&error["kind"], &error["path"]), (&json!("offline"), &json!(cli.text("b"))));
     let text = cli.run("inspect");

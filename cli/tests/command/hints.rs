@@ -52,9 +52,9 @@ fn hints_for_missing_directory_work() {
     let cli = Cli::filled(2000);
     fs::rename(cli.path("b"), cli.path("lost")).unwrap();
     let remove = "spanlog disks remove DIR --apply";
-    hint(&cli, "read --topic web", 7, &["--allow-offline reads", remove]);
     // Without this file, a broker may have continued the log in the missing directory.
     fs::remove_file(cli.path("store/checkpoint")).unwrap();
+    hint(&cli, "read --topic web", 7, &["--allow-offline reads", remove]);
     hint(&cli, "append --topic web --allow-offline more", 7, &[remove]);
 
     let summary = cli.run("read --skip-damaged --summary --allow-offline --json");

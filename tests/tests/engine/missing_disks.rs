@@ -14,7 +14,7 @@ use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{
-    NOW_MS, append, bare_options, check, files, numbers, open, open_at, options,
+    NOW_MS, TOPIC, append, bare_options, check, files, numbers, open, open_at, options, survivors,
 };
 
 use crate::active_disk::{active_directory, check_sound};
@@ -223,6 +223,30 @@ fn a_reader_opens_beside_a_writer_that_lacks_a_disk() {
     assert_eq!(numbers(&reader, 0).unwrap_err().kind(), ErrorKind::Offline);
     disk.set_conditions(Conditions::default());
     check(&reader, 0..next);
+}
+
+#[test]
+fn a_reader_opens_a_closed_store_without_its_last_segment_and_follows_the_next_writer() {
+    for is_back in [false, true] {
+        let (mem, store, next) = running();
+        let bounds = store.bounds(TOPIC, 0).unwrap();
+        drop(store);
+        let disk = without(&mem, "/d0");
+        let reader = open(&disk, bare_options().read_only(true)).unwrap();
+        assert_eq!(reader.bounds(TOPIC, 0).unwrap(), bounds);
+        assert_eq!(reader.state("vote").unwrap().unwrap(), b"1");
+        assert_eq!(numbers(&reader, 0).unwrap_err().kind(), ErrorKind::Offline);
+        if is_back {
+            disk.set_conditions(Conditions::default());
+        }
+        let writer = open(&disk, bare_options()).unwrap();
+        append(&writer, next..200);
+        writer.flush().unwrap();
+        reader.refresh().unwrap();
+        assert_eq!(survivors(&reader).numbers, survivors(&writer).numbers);
+        bring_back(&disk, &writer, "/d0");
+        check(&reader, 0..200);
+    }
 }
 
 #[test]

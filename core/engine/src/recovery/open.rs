@@ -65,7 +65,7 @@ use crate::read::retry_reading;
 use crate::record::{COPY_BYTES, Encoding, PADDING_BYTES, UniqueIds};
 use crate::recovery::bridge::Bridge;
 use crate::recovery::new_root::restore_root;
-use crate::recovery::prefixes::{complete_prefixes, flush_completed, replace_last_segment};
+use crate::recovery::prefixes::{complete_prefixes, flush_completed, proven_end, replace_last_segment};
 use crate::recovery::rewind::Rewind;
 use crate::recovery::scan::Recovery;
 use crate::recovery::survey::{Survey, find_root, read_watermarks, scan_from};
@@ -496,7 +496,10 @@ impl Survey {
             None => self.why_end_is_missing(expected, &report, built_with_gaps),
         };
         if missing_end.is_some() {
-            require_directories(&self, "the end of the log may be there")?;
+            // A reader needs no file in which the log can continue.
+            if !self.options.read_only || proven_end(&self) != Some(report.end) {
+                require_directories(&self, "the end of the log may be there")?;
+            }
         } else if may_leave_files(&self, report.end) {
             cut_missing(&self.directories, report.end);
         }

@@ -112,7 +112,7 @@ pub(super) fn replace_last_segment(survey: &Survey) -> Result<bool> {
 }
 
 /// Returns the end of a log whose last segment is missing, if the root has all its offsets.
-fn proven_end(survey: &Survey) -> Option<Position> {
+pub(super) fn proven_end(survey: &Survey) -> Option<Position> {
     let end = survey.clean_end()?;
     let table = survey.offset_table.as_ref()?;
     let (_, last_ms) = table.last?;

@@ -63,13 +63,7 @@ fn for_each_directory(check: impl Fn(OfflineDirectory)) {
 fn other_segments_are_readable_while_a_directory_is_missing() {
     for_each_directory(|offline| {
         let reader = offline.golden.try_open(Options::new().read_only(true));
-        if offline.is_missing(number(&offline.golden.expected["maxPhyOffset"])) {
-            let error = expect_error(reader, "the last segment is missing");
-            assert_eq!(error.kind(), ErrorKind::Offline);
-            assert_eq!(error.path(), Some(offline.missing.as_path()));
-        } else {
-            check_rest(&offline, &reader.unwrap());
-        }
+        check_rest(&offline, &reader.unwrap());
         for read_only in [true, false, false] {
             let store = offline.open(read_only);
             check_rest(&offline, &store);

@@ -413,7 +413,7 @@ impl Journal {
     /// have them otherwise, and recovery may have to continue without that disk.
     pub fn flush_updates(&self) {
         if self.flushed_updates.load(Ordering::Acquire) < self.updates.load(Ordering::Acquire)
-            && self.engine.directories().drives().has_several()
+            && self.engine.directories().drives().may_outlive_root()
             && let Err(error) = self.flush_file()
         {
             log::debug!("only the log gets the latest updates of the state: {error}");

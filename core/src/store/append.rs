@@ -24,7 +24,7 @@ impl LocalStore {
     /// Appends a batch.
     #[inline]
     pub(crate) fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        if durable {
+        if durable || self.engine.is_group_durable() {
             self.journal.flush_updates();
         }
         let term = self.engine.log().acks().term();

@@ -788,7 +788,7 @@ fn changes_that_were_recovered_from_the_log_outlive_its_disk() {
 
 /// Returns a disk after a power failure. Only the log has the changes of the keys `first`, `second`
 /// and `third`, in `/d0`, `/d1` and `/d2`: the root has not kept them.
-pub fn changes_on_each_disk() -> Arc<MemDisk> {
+fn changes_on_each_disk() -> Arc<MemDisk> {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
     store.set_state("vote", Some(b"1")).unwrap();

@@ -49,6 +49,7 @@ mod moved_keys;
 mod moves;
 mod new_queues;
 mod new_root;
+mod offline_changes;
 mod offline_ranges;
 mod offsets;
 mod parity;

@@ -16,7 +16,6 @@ use spanlog_tests::small_store::{
 };
 
 use super::{active_directory, trim_all, with_id};
-use crate::losses::changes_on_each_disk;
 
 #[test]
 fn an_id_is_known_while_its_disk_is_dead() {
@@ -104,19 +103,6 @@ fn a_read_only_file_that_replaces_its_lost_copy_survives_a_power_failure() {
     let disk = Arc::new(machine.mem.crash(&mut || false));
     let found = open(&disk, bare_options()).and_then(|store| numbers(&store, 1));
     known_fault("read-only-old-file-is-not-durable", found.is_ok_and(|found| found.contains(&1)));
-}
-
-#[test]
-fn changes_on_an_offline_disk_outlive_a_later_change() {
-    let mem = changes_on_each_disk();
-    let disk = Arc::new(FaultDisk::new(Arc::<MemDisk>::clone(&mem)));
-    disk.set_conditions(Conditions { unmounted: Some("/d1".into()), ..Conditions::default() });
-    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
-    store.set_state("vote", Some(b"2")).unwrap();
-    store.close().unwrap();
-    let store = open(&mem, bare_options()).unwrap();
-    assert_eq!(store.state("vote").unwrap().unwrap(), b"2");
-    known_fault("change-passes-over-offline-changes", store.state("second").unwrap().is_some());
 }
 
 /// No probe has ended the segment in between.

@@ -480,7 +480,7 @@ impl Journal {
     }
 
     /// Like [`Journal::flush`], but does not make a fast appender write its page twice.
-    fn flush_in_background(&self) -> Result<()> {
+    pub(super) fn flush_in_background(&self) -> Result<()> {
         let engine = &self.engine;
         let position = self.flush_file()?.min(engine.log().appended());
         if engine.log().flushed() < position { engine.flush_behind_appender() } else { Ok(()) }
@@ -545,7 +545,6 @@ impl Journal {
         let capacity = self.engine.policy().capacity;
         // Only now, because following may have brought changes that the file lacks.
         let needs_flush = self.with(|state| {
-            state.save_after_roll(&self.engine);
             state.file().gauge.tick(now_ms);
             state.file().sizing.capacity = capacity;
             Ok(state.needs_flush || state.file().is_stale() || state.wants_successor())

@@ -107,6 +107,16 @@ impl Journal {
         !self.was_closed && self.is_unreadable()
     }
 
+    /// Precedes a checkpoint. Once that has passed a segment, an opening without its disk needs
+    /// all its changes in the file. After a failure, [`Journal::step`] tries again.
+    pub fn flush_after_roll(&self) {
+        if self.with(|state| Ok(state.save_after_roll(&self.engine))).unwrap_or(false)
+            && let Err(error) = self.flush_in_background()
+        {
+            log::debug!("cannot save the changes of a finished segment yet: {error}");
+        }
+    }
+
     fn is_unreadable(&self) -> bool {
         self.with(|_| Ok(())).is_err_and(|error| error.kind() == ErrorKind::Io)
     }

@@ -331,16 +331,16 @@ impl State {
         }
     }
 
-    /// Has the file flushed once for each segment, so that recovery needs no finished one.
-    pub fn save_after_roll(&mut self, engine: &Engine) {
+    /// Returns true once for each segment, if the file has to be flushed then.
+    pub fn save_after_roll(&mut self, engine: &Engine) -> bool {
         let segment = engine.log().visible().end().get() / engine.options().segment_size;
-        if std::mem::replace(&mut self.saved_segment, segment) != segment
+        let is_due = std::mem::replace(&mut self.saved_segment, segment) != segment
             && engine.directories().drives().has_several()
-            && self.file().half_bytes() > 0
-        {
+            && self.file().half_bytes() > 0;
+        if is_due {
             self.save_next();
-            self.needs_flush = true;
         }
+        is_due
     }
 
     /// Keeps the store from continuing if changes that the file lacks may be in a directory that

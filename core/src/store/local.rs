@@ -351,10 +351,12 @@ impl LocalStore {
             Task::Checkpoint => {
                 let cleaner = Arc::clone(&self.cleaner);
                 let snapshots = Arc::clone(&self.snapshots);
+                let journal = Arc::clone(&self.journal);
                 let mut checkpoint = checkpoint_step(engine);
                 Box::new(move |now_ms| {
                     cleaner.note_clock_step();
                     snapshots.step();
+                    journal.flush_after_roll();
                     checkpoint(now_ms)
                 })
             }

@@ -146,12 +146,18 @@ fn a_directory_takes_no_segment_while_it_has_records_after_the_end() {
 #[test]
 fn changes_that_only_a_missing_disk_has_are_not_passed_over() {
     let (mem, store, next) = running();
+    let journal = Path::new("/store/.spanlog/journal");
+    let older = mem.read(journal).unwrap().unwrap();
     let next = append_until(&store, next, "/d1");
     store.set_state("vote", Some(b"2")).unwrap();
     append_until(&store, next, "/d2");
     store.wait_indexed().unwrap();
     store.run(Task::Checkpoint).unwrap();
     let mem = Arc::new(mem.crash(&mut || false));
+    let store = open(&without(&Arc::new(mem.kill()), "/d1"), bare_options()).unwrap();
+    assert_eq!(store.state("vote").unwrap().unwrap(), b"2", "the checkpoint has saved it");
+    // The root has failed too.
+    mem.write(journal, &older);
     let disk = without(&mem, "/d1");
     assert_eq!(open(&disk, bare_options()).unwrap_err().kind(), ErrorKind::Offline);
     let store = open(&disk, bare_options().allow_offline(true)).unwrap();

@@ -9,12 +9,12 @@ use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::repair::Verification;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, Options, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
-use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::known_faults::{known_fault, known_limit};
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{
-    QUEUES, ROOT, TOPIC, append, bare_options, check, fixed_clock, forget_end, numbers, open, options,
-    survivors, try_append,
+    QUEUES, ROOT, TOPIC, append, bare_options, check, fixed_clock, forget_end, numbers, open,
+    options, survivors, try_append,
 };
 
 use crate::active_disk::{active_directory, bring_back, check_sound, check_whole};
@@ -396,8 +396,37 @@ fn ceilings_that_a_failing_root_has_kept_are_not_used() {
     let (machine, store) = running(options());
     machine.disk.set_conditions(Conditions { failing: vec![ROOT.into()], ..Conditions::default() });
     store.append_durable(&Message::new("new", 0, b"paid")).unwrap();
-    let machine = without(machine.mem.kill(), &active_directory(&store));
-    assert_eq!(open(&machine.disk, options()).unwrap_err().kind(), ErrorKind::Offline);
+    let dir = active_directory(&store);
+    check_refusal(&without(machine.mem.kill(), &dir), &[dir]);
+}
+
+/// Checks that a store names its `missing` directories, and takes no append if it is forced open.
+#[track_caller]
+fn check_refusal(machine: &Machine, missing: &[PathBuf]) {
+    let opened = open(&machine.disk, options());
+    known_limit("crash-and-two-disks-stop-appends", opened.is_ok());
+    let refusal = opened.unwrap_err();
+    assert_eq!(refusal.kind(), ErrorKind::Offline);
+    for dir in missing {
+        assert!(refusal.to_string().contains(dir.to_str().unwrap()), "{refusal}");
+    }
+    let store = machine.open(options().allow_offline(true));
+    assert_eq!(try_append(&store, 0).unwrap_err().kind(), ErrorKind::Offline);
+}
+
+#[test]
+fn appends_continue_although_the_last_segment_has_left_a_disk_and_lost_the_next() {
+    let (machine, store) = running(options());
+    store.flush().unwrap();
+    let first = active_directory(&store);
+    machine.disk.kill_disk(&first);
+    store.append_durable(&Message::new("new", 0, b"paid")).unwrap();
+    let both = [first, active_directory(&store)];
+    for missing in [&both[..], &both[1..]] {
+        let machine = without(machine.mem.kill(), &both[1]);
+        machine.shut_down_all(missing);
+        check_refusal(&machine, missing);
+    }
 }
 
 #[test]

@@ -65,7 +65,9 @@ use crate::read::retry_reading;
 use crate::record::{COPY_BYTES, Encoding, PADDING_BYTES, UniqueIds};
 use crate::recovery::bridge::Bridge;
 use crate::recovery::new_root::restore_root;
-use crate::recovery::prefixes::{complete_prefixes, flush_completed, proven_end, replace_last_segment};
+use crate::recovery::prefixes::{
+    complete_prefixes, flush_completed, proven_end, replace_last_segment,
+};
 use crate::recovery::rewind::Rewind;
 use crate::recovery::scan::Recovery;
 use crate::recovery::survey::{Survey, find_root, read_watermarks, scan_from};

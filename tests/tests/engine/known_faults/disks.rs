@@ -11,9 +11,7 @@ use spanlog::{CursorOptions, ErrorKind, Message};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{
-    ROOT, TOPIC, append, bare_options, forget_end, numbers, open, options, try_append,
-};
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, numbers, open, options};
 
 use super::{active_directory, trim_all, with_id};
 
@@ -69,7 +67,7 @@ fn unused_offsets_are_not_missed_after_a_rebuild() {
 }
 
 #[test]
-fn appends_continue_after_a_kill_without_the_active_directory_and_the_ceilings() {
+fn a_reader_opens_after_a_kill_without_the_active_directory() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
     append(&store, 0..100);
@@ -77,11 +75,24 @@ fn appends_continue_after_a_kill_without_the_active_directory_and_the_ceilings()
     store.run(Task::Checkpoint).unwrap();
     let disk = Arc::new(disk.kill());
     disk.lose(&active_directory(&store));
-    forget_end(&disk);
-    let store = open(&disk, options().allow_offline(true)).unwrap();
-    let outcome = try_append(&store, 100);
-    known_fault("crash-and-missing-disk-stop-appends", outcome.is_ok());
-    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Offline);
+    let opened = open(&disk, bare_options().read_only(true));
+    known_fault("crash-and-missing-disk-stop-appends", opened.is_ok());
+    assert_eq!(opened.unwrap_err().kind(), ErrorKind::Offline);
+}
+
+#[test]
+fn a_store_without_its_queues_opens_after_a_kill_without_a_directory() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..100);
+    store.wait_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    let disk = Arc::new(disk.kill());
+    disk.lose(&active_directory(&store));
+    disk.lose(&Path::new(ROOT).join("consumequeue"));
+    let opened = open(&disk, options());
+    known_fault("crash-and-missing-disk-stop-appends", opened.is_ok());
+    assert_eq!(opened.unwrap_err().kind(), ErrorKind::Offline);
 }
 
 #[test]

@@ -327,9 +327,6 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
     let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
     let start = target.watermarks()?.start;
-    let last = target.segments()?.last().map_or(start, |last| last.base);
-    let is_incomplete =
-        backup.has_failed && target.losses()?.iter().any(|loss| last < loss.positions.end);
     let awaits_sector = backup.has_failed && lists_bad_sector_as_lost(world, &target)?;
     backup.has_failed |= !matches!(copied, Ok(Ok(())));
     if let Ok(Err(error)) = &copied
@@ -366,9 +363,6 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     for (path, bytes) in finished {
         let is_right = disk.read(&path)? == Some(bytes);
         ensure!(Guarantee::Backup, is_right, "an update has changed {path:?}");
-    }
-    if is_incomplete {
-        return Err(Stop::KnownFault("backup-completes-only-finished-segments"));
     }
     if awaits_sector {
         // An earlier update has reported these records. They are due once they can be read.

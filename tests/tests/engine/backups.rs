@@ -4,12 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::config::Redundancy;
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{
-    CursorOptions, Durability, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store,
+    CursorOptions, Durability, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
 };
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::machine::{DIRS, Machine};
@@ -243,6 +244,71 @@ fn a_corrupt_record_costs_one_message_until_it_is_healed_and_replaces_none() {
         append(&store, 50..70);
         copy(&store, &backup).unwrap();
         check(&backup, 0..70);
+    }
+}
+
+/// Returns a store with six messages, and the disk of a backup that had to leave out `victims`.
+fn store_and_incomplete_backup(victims: &[usize], options: &Options) -> (Store, Arc<MemDisk>) {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, bare_options()).unwrap();
+    let positions: Vec<_> = (0..6).map(|n| try_append(&store, n).unwrap().position.get()).collect();
+    let flip = || {
+        let path = Path::new("/store/commitlog/00000000000000000000");
+        victims.iter().for_each(|&victim| disk.flip(path, positions[victim] + 90, 1).unwrap());
+    };
+    flip();
+    let target = Machine::default().mem;
+    let backup = open(&target, options.clone()).unwrap();
+    assert_eq!(copy(&store, &backup).unwrap_err().kind(), ErrorKind::Corrupt);
+    backup.close().unwrap();
+    flip();
+    (store, target)
+}
+
+#[test]
+fn an_update_adds_a_healed_record_to_the_last_segment_of_a_backup() {
+    for victims in [&[0][..], &[3], &[5], &[1, 4, 5]] {
+        for options in [bare_options(), options(), options().redundancy(Redundancy::Mirror)] {
+            let (store, disk) = store_and_incomplete_backup(victims, &options);
+            let backup = open(&disk, options.clone()).unwrap();
+            let reader = open(&disk, options.clone().read_only(true)).unwrap();
+            // The first update writes to the old file, and the others to the new one.
+            for end in [7, 8, 40] {
+                append(&store, survivors(&store).numbers.len() as u32..end);
+                copy(&store, &backup).unwrap();
+                assert_eq!(backup.losses().unwrap(), []);
+                assert_same_bytes(&store, &backup);
+                check(&backup, 0..end);
+                reader.refresh().unwrap();
+                check(&reader, 0..end);
+            }
+            backup.close().unwrap();
+            check_sound(&disk);
+        }
+    }
+}
+
+#[test]
+fn the_last_segment_of_a_backup_is_completed_despite_a_failure_at_any_call() {
+    let (store, first) = store_and_incomplete_backup(&[1, 5], &bare_options());
+    for nth in 1.. {
+        let mem = Arc::new(first.kill());
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        let target = open(&disk, bare_options()).unwrap();
+        disk.fail_from(nth);
+        let is_complete = copy(&store, &target).is_ok();
+        let mut random = fastrand::Rng::with_seed(nth);
+        for image in [mem.kill(), mem.crash(&mut || random.bool())].map(Arc::new) {
+            let backup = open_backup(&image, ROOT);
+            copy(&store, &backup).unwrap();
+            assert_eq!(backup.losses().unwrap(), [], "{nth}");
+            check(&backup, 0..6);
+            backup.close().unwrap();
+            check_sound(&image);
+        }
+        if is_complete {
+            break;
+        }
     }
 }
 

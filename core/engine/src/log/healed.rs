@@ -1,4 +1,4 @@
-//! The three ways in which healed bytes get into the log. Each returns false if the log has changed
+//! The ways in which healed bytes get into the log. Each returns false if the log has changed
 //! there meanwhile, and requires that the directories do not.
 
 use std::sync::Arc;
@@ -8,10 +8,11 @@ use crate::directory::OldFiles;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::Segment;
 use crate::files::segment::name::is_moving;
-use crate::log::Log;
 use crate::log::failed_files::{awaited_files, fill_prefix, remove_awaited};
 use crate::log::prefix::{copy_prefix, read_mapped};
 use crate::log::relocate::{finish_move, link_and_install};
+use crate::log::tail::Tail;
+use crate::log::{Appender, Log, Purpose};
 
 /// Replaces invalid bytes of `segment` durably, if it still has this number of `rewrites`.
 pub(crate) fn overwrite(
@@ -76,6 +77,38 @@ pub(crate) fn switch_to(
         }
     }
     if let Err(error) = finish_move(log, new, None, old_files) {
+        log::debug!("{} keeps its temporary name for now: {error}", new.path().display());
+    }
+    Ok(true)
+}
+
+/// Puts `new`, which has no name yet, in the place of `old`, in which the log ends at `end`. Both
+/// are in one directory, so that the loss of a disk never leaves only the shorter one.
+pub(crate) fn replace_unfinished(
+    log: &Log,
+    new: &Arc<Segment>,
+    old: &Arc<Segment>,
+    end: Position,
+    old_files: OldFiles,
+) -> Result<bool> {
+    assert_eq!(new.directory(), old.directory(), "only finished segments move this way");
+    check_changeable(log, new)?;
+    let _flusher = log.flusher();
+    let mut tail = Appender::new(log, Purpose::Maintenance)?.tail;
+    let is_listed = log.snapshot().last().is_some_and(|last| Arc::ptr_eq(last, old));
+    if !is_listed || tail.end != end || tail.owes_padding {
+        return Ok(false);
+    }
+    tail.stall.wait();
+    let outcome = link_and_install(log, new, Some(old));
+    if let Err(error) = &outcome {
+        // An opening would prefer the new file if that has its name, and miss later records.
+        log.status.poison(&format!("cannot replace the last segment: {error}"));
+    }
+    assert!(outcome?, "retention keeps this segment");
+    // The next append opens the new file.
+    *tail = Tail::at(end);
+    if let Err(error) = finish_move(log, new, Some(new.directory()), old_files) {
         log::debug!("{} keeps its temporary name for now: {error}", new.path().display());
     }
     Ok(true)

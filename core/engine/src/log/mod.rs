@@ -97,7 +97,7 @@ pub(crate) use examine::{
 pub(crate) use failed_files::{clear_failure, complete_prefix, use_old_file};
 pub(crate) use failover::directories_beside_mirrors;
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};
-pub(crate) use healed::{overwrite, replace_prefix, switch_to};
+pub(crate) use healed::{overwrite, replace_prefix, replace_unfinished, switch_to};
 pub(crate) use mirrors::{
     MirrorGuard, Mirrors, NewParity, OpenMirror, ParityFlush, Room, adopt_mirror, best_target,
     create_mirror, discard_mirrors, has_unmirrored_records, no_room_for_copy, open_mirrors,

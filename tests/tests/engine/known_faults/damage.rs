@@ -144,20 +144,6 @@ fn expired_messages_stay_hidden_from_readers_of_a_full_disk() {
     known_fault("full-disk-shows-expired-messages", is_hidden());
 }
 
-#[test]
-fn an_update_adds_a_healed_record_to_the_last_segment_of_a_backup() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, bare_options()).unwrap();
-    append(&store, 0..6);
-    let flip = || disk.flip(Path::new("/store/commitlog/00000000000000000000"), 90, 1).unwrap();
-    flip();
-    store.backup("/backup").unwrap_err();
-    flip();
-    store.backup("/backup").unwrap();
-    let losses = super::open_backup(&disk, "/backup").losses().unwrap();
-    known_fault("backup-completes-only-finished-segments", losses.is_empty());
-}
-
 /// The entry points far beyond the end of the log.
 #[test]
 fn verify_finds_a_corrupt_filler_at_the_end_of_a_queue() {

@@ -96,7 +96,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds records that are in no queue, up to `position`.
-    fn fill_to(&mut self, position: Position, store_ms: i64) -> Result<()> {
+    pub(super) fn fill_to(&mut self, position: Position, store_ms: i64) -> Result<()> {
         while self.end < position {
             let left = position - self.end;
             if left < MIN_FILLER_BYTES {

@@ -6,7 +6,8 @@
 //! | has a bad sector | in a new file; if it cannot get one, in place |
 //! | is offline or dead | in a new file, and only completely: that replaces the old one for good |
 //! | is lost, also in part | in a new file, with fillers for what is still missing |
-//! | lacks its prefix | like the last two, and the new file is then copied into it |
+//! | is the last one of a copy, with fillers | likewise, beside the old file, and stays open |
+//! | lacks its prefix | like an offline or lost one; the new file is then copied into it |
 
 use std::ops::Range;
 use std::slice;
@@ -30,7 +31,7 @@ use crate::files::segment::{Mirror, Segment};
 use crate::index::missing::Restoration;
 use crate::log::{
     DamageCause, DamagedRange, LogState, Purpose, directories_beside_mirrors, discard_mirrors,
-    overwrite, replace_prefix, switch_to,
+    overwrite, replace_prefix, replace_unfinished, switch_to,
 };
 use crate::maintenance::cleaner::Cleaner;
 
@@ -65,6 +66,8 @@ enum Place<'a> {
     Gap,
     Prefix(Position),
     Replacing(&'a Arc<Segment>),
+    /// The last segment, and the end of the log in it.
+    Unfinished(&'a Arc<Segment>, Position),
 }
 
 impl<'a> SegmentHealer<'a> {
@@ -132,7 +135,7 @@ impl<'a> SegmentHealer<'a> {
 
     fn part(&self, place: Place<'_>) -> Range<Position> {
         match place {
-            Place::Prefix(end) => self.whole.start..end,
+            Place::Prefix(end) | Place::Unfinished(_, end) => self.whole.start..end,
             Place::Gap | Place::Replacing(_) => self.whole.clone(),
         }
     }
@@ -147,9 +150,12 @@ impl<'a> SegmentHealer<'a> {
     fn replace_fillers(&mut self, old: &Arc<Segment>) -> Result<bool> {
         let engine = self.engine;
         let flushed = engine.log.flushed();
-        // Only its source can end the last segment of a backup.
-        if !self.whole.contains(&flushed) || engine.log.lineage.is_copy() {
+        if !self.whole.contains(&flushed) {
             return self.rebuild(Place::Replacing(old));
+        }
+        // Only its source can end the last segment of a backup.
+        if engine.log.lineage.is_copy() {
+            return Ok(may_stay(engine, old) && self.rebuild(Place::Unfinished(old, flushed))?);
         }
         let file = SegmentFile::new(engine, old);
         let part = self.whole.start..flushed;
@@ -264,7 +270,7 @@ impl<'a> SegmentHealer<'a> {
         }
         let fate = self.fate(&part);
         let mut file = None;
-        if let Place::Replacing(old) = place
+        if let Place::Replacing(old) | Place::Unfinished(old, _) = place
             && is_present(engine, old)
         {
             file = Some(SegmentFile::new(engine, old));
@@ -273,7 +279,7 @@ impl<'a> SegmentHealer<'a> {
         let suppliers = self.suppliers;
         let begin = || Merge::new(engine, part.clone(), fate, current, suppliers);
         let may_return = match place {
-            Place::Replacing(_) => current.is_none(),
+            Place::Replacing(_) | Place::Unfinished(..) => current.is_none(),
             Place::Gap | Place::Prefix(_) => log_awaits(engine, part.start),
         };
         // The caller has tried damaged ranges already.
@@ -302,6 +308,13 @@ impl<'a> SegmentHealer<'a> {
         if self.misses_a_mirror() {
             // It may have more than the draft, and would be discarded.
             return Ok(false);
+        }
+        if let Place::Unfinished(..) = place {
+            // A padding would end the segment, even where no further record fits.
+            draft.fill_to(part.end, draft.last_ms())?;
+            if draft.end != part.end {
+                return Ok(false);
+            }
         }
         draft.finish(part.end, draft.last_ms())?;
         // A drain may have left those records in a file that it could not set aside yet.
@@ -347,7 +360,7 @@ impl<'a> SegmentHealer<'a> {
     fn is_temporary(&self, place: Place<'_>) -> bool {
         match place {
             Place::Gap => false,
-            Place::Prefix(_) => true,
+            Place::Prefix(_) | Place::Unfinished(..) => true,
             Place::Replacing(old) => is_present(self.engine, old),
         }
     }
@@ -372,12 +385,12 @@ impl<'a> SegmentHealer<'a> {
         let mut writers = directories.registry().directories;
         writers.retain(|row| row.is_writer() && directories.drives().is_ready(row.id));
         targets.extend(writers.clone());
-        targets.retain(|row| row.has_room(len) && !has_old(row));
+        let may_move = !matches!(place, Place::Unfinished(..));
+        targets.retain(|row| may_move && row.has_room(len) && !has_old(row));
         let beside_mirrors = directories_beside_mirrors(log, base);
         targets.sort_by_key(|row| beside_mirrors.contains(&row.id));
         if let Some(old) = &old {
-            // Otherwise the old file would have to be deleted before the new one has a name.
-            let may_stay = !is_moving(old.path()) && !log.saved.has_failed(old.directory(), base);
+            let may_stay = may_stay(self.engine, old);
             writers.retain(|row| matches!(place, Place::Prefix(_)) || has_old(row) && may_stay);
             targets.extend(writers.into_iter().filter(Directory::fits_segment));
         }
@@ -410,7 +423,7 @@ impl<'a> SegmentHealer<'a> {
                 Place::Gap => snapshot.find(base).is_none() && log.start() <= base,
                 Place::Prefix(_) => snapshot.prefix_at(base).is_some_and(|one| one.range == part),
                 // A move changes none of its records.
-                Place::Replacing(_) => snapshot.find(base).is_some(),
+                Place::Replacing(_) | Place::Unfinished(..) => snapshot.find(base).is_some(),
             };
             if !is_current {
                 return Ok(false);
@@ -427,7 +440,10 @@ impl<'a> SegmentHealer<'a> {
             }
             let is_installed = match place {
                 Place::Prefix(_) => replace_prefix(log, new, draft.end)?,
-                _ => switch_to(log, new, snapshot.find(base), old_files)?,
+                Place::Unfinished(old, end) => replace_unfinished(log, new, old, end, old_files)?,
+                Place::Gap | Place::Replacing(_) => {
+                    switch_to(log, new, snapshot.find(base), old_files)?
+                }
             };
             if is_installed && is_readable {
                 update()?;
@@ -476,6 +492,15 @@ impl<'a> SegmentHealer<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns true if the directory of `old` may take its successor. An old file that has failed or
+/// has a temporary name would have to be deleted before the new one has a name.
+fn may_stay(engine: &Engine, old: &Segment) -> bool {
+    let id = old.directory();
+    engine.directories.registry().find(id).is_some_and(Directory::is_writer)
+        && !is_moving(old.path())
+        && !engine.log.saved.has_failed(id, old.base())
 }
 
 /// Returns true if the gap at `position` was not abandoned.

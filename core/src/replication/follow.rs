@@ -11,7 +11,7 @@ use spanlog_engine::log::Purpose;
 use spanlog_engine::maintenance::heal::needs;
 use spanlog_engine::maintenance::truncate::truncate;
 use spanlog_engine::options::millis;
-use spanlog_engine::recovery::condemn_log;
+use spanlog_engine::recovery::{can_take_segment_len, condemn_log, take_segment_len};
 
 use crate::encoding::Bytes;
 use crate::replication::acks::set_replicated;
@@ -82,6 +82,7 @@ fn follow(
     let status = peer.status()?;
     let mut upstream = Upstream { node, turn, peer, status };
     upstream.check_leader(group)?;
+    upstream.adopt_segment_len()?;
     let common = common_end(&node.member().epochs, &upstream.status.epochs);
     let is_copy = group.is_some() && common >= Some(node.engine.log().visible().end());
     if is_copy && is_stranded(&node.engine, upstream.status.start) {
@@ -107,7 +108,7 @@ fn follow(
 impl Upstream<'_> {
     /// Checks that the other node is the one to follow.
     fn check_leader(&self, group: Option<(u64, u64)>) -> Result<()> {
-        let Status { group_id, epochs, segment_len, .. } = &self.status;
+        let Status { group_id, epochs, .. } = &self.status;
         let number = last_number(epochs);
         let known = last_number(&self.node.member().epochs);
         let is_another = match group {
@@ -118,15 +119,28 @@ impl Upstream<'_> {
             let text = format!("the node leads another epoch or group: epoch {number}");
             return Err(Error::new(ErrorKind::NotLeader, text));
         }
-        let len = self.node.engine.options().segment_size;
-        if len != *segment_len {
-            let text = format!(
-                "the store has segments of {len} bytes: replace it with a new one that has the \
-                 leader's segment_size, {segment_len}"
-            );
-            return Err(Error::new(ErrorKind::Invalid, text));
-        }
         Ok(())
+    }
+
+    /// Fails unless the store has the segment length of the leader. An empty one has it once it is
+    /// reopened.
+    fn adopt_segment_len(&self) -> Result<()> {
+        let node = self.node;
+        let len = node.engine.options().segment_size;
+        let wanted = self.status.segment_len;
+        if len == wanted {
+            return Ok(());
+        }
+        let _changing = node.lock_in(self.turn)?;
+        if can_take_segment_len(&node.engine, wanted) {
+            take_segment_len(&node.engine, wanted)?;
+            return node.check_log();
+        }
+        let text = format!(
+            "the store has segments of {len} bytes: replace it with a new one that has the \
+             leader's segment_size, {wanted}"
+        );
+        Err(Error::new(ErrorKind::Invalid, text))
     }
 
     /// Makes the log a prefix of the leader's, and saves its epochs. If that would remove

@@ -11,7 +11,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{REPLICATION, private_dir};
 use spanlog_engine::log::LogState;
 use spanlog_engine::maintenance::cleaner::Cleaner;
-use spanlog_engine::recovery::Rewind;
+use spanlog_engine::recovery::{Rewind, can_take_segment_len};
 
 use crate::journal::Journal;
 use crate::options::Options;
@@ -114,8 +114,7 @@ impl Replica {
         };
         if let Some(status) = &status
             && status.segment_len != node.engine.options().segment_size
-            && node.engine.log().snapshot().last().is_none()
-            && node.engine.log().start().get().is_multiple_of(status.segment_len)
+            && can_take_segment_len(&node.engine, status.segment_len)
         {
             return Ok(Some(Rewind::SegmentLen(status.segment_len)));
         }

@@ -29,6 +29,6 @@ mod unwritten;
 pub use mirrors::{can_heal, heal_in_place, remove_mirrors_of};
 pub use open::{Opened, open, open_with_gaps, unique_ids};
 pub use renewal::{can_finish_move, can_renew, finish_move, renew};
-pub use rewind::Rewind;
+pub use rewind::{Rewind, can_take_segment_len, take_segment_len};
 pub use scan::{Recovery, end_of_last_record, pass_bad_sector};
 pub use survey::{Gaps, Refetch, Survey, condemn_log, find_root, scan_from};

@@ -3,6 +3,7 @@
 use crate::base::offsets::Position;
 use crate::directory::{SavedWatermarks, check_present};
 use crate::disk::slots::Slots;
+use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::checkpoint::OffsetTable;
 use crate::index::consume_queue::Bounds;
@@ -16,6 +17,22 @@ pub enum Rewind {
     Truncate(Position),
     /// Gives a store without segments this segment length.
     SegmentLen(u64),
+}
+
+/// Returns true if the log has nothing that depends on the length of its segments, and can begin
+/// with one of `len` bytes.
+#[must_use]
+pub fn can_take_segment_len(engine: &Engine, len: u64) -> bool {
+    engine.log.snapshot().last().is_none() && engine.log.start().get().is_multiple_of(len)
+}
+
+/// Gives an open store that [`can_take_segment_len`] this length from its next opening on. Poisons
+/// it first, so that it creates no segment of the old length. Requires: the log is fenced.
+pub fn take_segment_len(engine: &Engine, len: u64) -> Result<()> {
+    let change = engine.directories.begin_change()?;
+    assert!(can_take_segment_len(engine, len), "a fenced log gets no segment by itself");
+    engine.log.status.poison(&format!("it takes the segment_size of its leader, {len}"));
+    change.save_registry(|registry| registry.segment_len = len)
 }
 
 impl Survey {

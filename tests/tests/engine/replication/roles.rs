@@ -7,7 +7,6 @@ use spanlog::embedding::{Assignment, NodeRole};
 use spanlog::internal::append_log;
 use spanlog::report::{Promotion, ReplicationState};
 use spanlog::{ErrorKind, Message, Position, QueueOffset, Store};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{TOPIC, append, check, survivors, try_append};
 
 use super::{
@@ -104,14 +103,39 @@ fn records_may_be_longer_than_a_response() {
 }
 
 #[test]
-fn a_follower_with_another_segment_length_reports_it() {
+fn an_empty_follower_takes_the_segment_size_of_its_leader() {
     let (_, [leader, _second, _third], _link) = trio(true);
-    append(&leader, 0..5);
-    let follower = group::<1>()[0].with(&[("segment_size", "8KiB")]).open();
+    append(&leader, 0..50);
+    let machine = group::<1>()[0].with(&[("segment_size", "8KiB")]);
+    let follower = machine.open();
     follow(&follower, 1, &leader);
     let names_option = |problem: &String| problem.contains("segment_size");
     let report = wait_for(&follower, |report| report.problem.as_ref().is_some_and(names_option));
-    known_fault("empty-node-keeps-its-segment-size", report.flushed > Position::ZERO);
+    assert!(report.is_poisoned, "its host has to reopen it");
+    let crashed = machine.crashed();
+    drop(follower);
+    for machine in [machine, crashed] {
+        let follower = machine.open();
+        assert_eq!(follower.options().segment_size, leader.options().segment_size);
+        follow(&follower, 1, &leader);
+        wait_for_copy(&follower, &leader);
+        check(&follower, 0..50);
+    }
+}
+
+#[test]
+fn a_follower_with_records_and_another_segment_size_reports_it() {
+    let (_, [leader, _second, _third], _link) = trio(true);
+    let machine = group::<1>()[0].with(&[("segment_size", "8KiB")]);
+    let alone = machine.with(&[("group", "none"), ("peer_listen", "none"), ("min_followers", "0")]);
+    append(&alone.open(), 0..5);
+    let follower = machine.open();
+    follow(&follower, 1, &leader);
+    let names_option = |problem: &String| problem.contains("segment_size");
+    let report = wait_for(&follower, |report| report.problem.as_ref().is_some_and(names_option));
+    assert!(!report.is_poisoned);
+    drop(follower);
+    assert_eq!(machine.open().options().segment_size, 8192);
 }
 
 #[test]

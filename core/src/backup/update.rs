@@ -3,8 +3,9 @@
 //! A backup keeps what its source deletes. So it can still have records of a topic that the source
 //! has forgotten, and whose name begins at offset 0 again (`docs/design/retention.md`).
 
+use std::collections::BTreeSet;
+
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
-use spanlog_engine::engine::deletions::records_end;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_messages_before};
 use spanlog_engine::maintenance::backup_log::BackupLog;
@@ -12,7 +13,7 @@ use spanlog_engine::record::is_system_topic;
 
 use crate::backup::moment::Moment;
 use crate::backup::parts::Run;
-use crate::journal::Deletions;
+use crate::journal::{Deletions, forgotten_ms};
 use crate::store::LocalStore;
 
 /// The target of a copy that keeps positions.
@@ -68,41 +69,73 @@ impl Update<'_> {
     /// Returns true if a message at `offset` belongs to a later use of the queue's name.
     fn begins_again(self, queue: &ConsumeQueue, offset: QueueOffset) -> Result<bool> {
         let end = queue.bounds().max.get().max(queue.deleted_below());
-        Ok(offset.get() < end && self.is_only_in_target(queue)?)
+        Ok(offset.get() < end
+            && !is_system_topic(queue.topic())
+            && self.log.is_only_holder(queue, self.source.engine.log().start())?)
     }
 
-    /// Returns true if the source has deleted all records that the target has of a queue.
-    fn is_only_in_target(self, queue: &ConsumeQueue) -> Result<bool> {
-        Ok(!is_system_topic(queue.topic())
-            && records_end(&self.target.engine, queue)? <= self.source.engine.log().start())
-    }
-
-    /// Has a queue continue at a lower offset. No log can have two messages with one offset, so
-    /// this fails until an operator has deleted the segments up to its last record.
+    /// Has a queue continue at a lower offset. No log can have two messages with one offset, so its
+    /// earlier records leave the log first.
     fn forget(self, queue: &ConsumeQueue, offset: QueueOffset) -> Result<()> {
         let target = self.target;
-        let end = records_end(&target.engine, queue)?;
-        // Cursors that have passed those segments must not keep them.
+        let name = (queue.topic().to_owned(), queue.id());
+        let mut offsets = NextOffsets::from([(name.clone(), offset)]);
         target.journal.apply_records()?;
         target.flush()?;
-        if target.engine.log().start() < end {
-            let root = target.engine.root();
-            let text = format!(
-                "topic {} has begun at offset 0 again, and the backup has records from before its \
-                 deletion",
-                queue.topic()
-            );
-            let advice = format!(
-                "copy to a new directory, or delete them and all earlier ones with `spanlog clean \
-                 --root {} --before={end} --apply`",
-                root.display()
-            );
-            let error = Error::new(ErrorKind::Invalid, text).with_advice(&advice);
-            return Err(error.at(root).with_limit(end.get()));
+        let segments = self.log.segments_of(queue)?;
+        if !segments.is_empty() {
+            self.check_was_deleted(queue, offset)?;
+            // After an interruption, no reader may follow the index entries of erased records.
+            target.journal.delete_messages(Deletions::from([(name, queue.next())]))?;
+            // Otherwise each name that is used again would have the same segments rewritten.
+            for other in self.forgotten_within(&segments)? {
+                offsets.entry(other).or_default();
+            }
         }
-        self.log.forget_losses(queue)?;
-        let offsets = NextOffsets::from([((queue.topic().to_owned(), queue.id()), offset)]);
+        for base in segments {
+            target.cleaner.with_room(|| self.log.erase(base, &offsets))?;
+        }
+        self.log.forget_losses(&offsets)?;
         target.cleaner.between_deletions(|| target.journal.reset_queues(&offsets))
+    }
+
+    /// Fails unless a deletion of the topic can explain a message at `offset`. A source that has
+    /// only lost the end of the queue must not cost the backup its messages.
+    fn check_was_deleted(self, queue: &ConsumeQueue, offset: QueueOffset) -> Result<()> {
+        if offset == QueueOffset::ZERO || self.source.journal.read(forgotten_ms)?.is_some() {
+            return Ok(());
+        }
+        let text = format!(
+            "the source has assigned offset {offset} of {}/{} again, and the backup has the \
+             earlier message",
+            queue.topic(),
+            queue.id()
+        );
+        let error = Error::new(ErrorKind::Invalid, text).with_advice("copy to a new directory");
+        Err(error.at(self.target.engine.root()))
+    }
+
+    /// Returns the deleted queues that the source has forgotten, and whose records are all in these
+    /// segments.
+    fn forgotten_within(self, segments: &BTreeSet<Position>) -> Result<Vec<(String, u32)>> {
+        let queues = self.target.engine.queues();
+        let source = &self.source.engine;
+        let remembered = source.queues().deletions();
+        let mut names = Vec::new();
+        for (name, end) in queues.deletions() {
+            let Some(queue) = queues.find(&name.0, name.1) else { continue };
+            if end < queue.next() || is_system_topic(&name.0) || remembered.contains_key(&name) {
+                continue;
+            }
+            let bases = self.log.segments_of(&queue)?;
+            if !bases.is_empty()
+                && bases.is_subset(segments)
+                && self.log.is_only_holder(&queue, source.log().start())?
+            {
+                names.push(name);
+            }
+        }
+        Ok(names)
     }
 
     /// Returns the ends of the queues that the source has deleted and forgotten.
@@ -118,7 +151,7 @@ impl Update<'_> {
             let name = (queue.topic().to_owned(), queue.id());
             let end = queue.reserved_end();
             if moment.queue_ends.get(&name).copied().unwrap_or_default() < end
-                && records_end(&self.target.engine, &queue)? <= moment.start
+                && self.log.is_only_holder(&queue, moment.start)?
             {
                 forgotten.insert(name, end.get());
             } else if let Some(&origin) = moment.origins.get(&name)

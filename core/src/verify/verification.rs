@@ -12,7 +12,7 @@ use spanlog_engine::directory::Fault;
 use spanlog_engine::disk::{Clock, Disk, OsDisk, is_denied, is_device_error, is_out_of_resources};
 use spanlog_engine::engine::damage::note_damage;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::files::segment::Segment;
+use spanlog_engine::files::segment::{Segment, is_erased};
 use spanlog_engine::files::{StoreFile, with_remedy};
 use spanlog_engine::log::{
     DamageCause, DamageList, Damaged, DamagedRange, Scan, StopReason, written_after,
@@ -354,6 +354,10 @@ impl Verification {
             report.result.records += 1;
             if view.position() < report.start() {
                 return Ok(());
+            }
+            // An interrupted update of a backup leaves the entries of these deleted messages.
+            if is_erased(&view) {
+                report.add_unreadable(view.position()..view.position() + u64::from(view.size()));
             }
             queues.record(&view, &survey.queues, report)?;
             keys.record(&view, report)

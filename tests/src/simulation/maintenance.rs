@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use spanlog::config::{DirectoryOptions, Redundancy, Role};
 use spanlog::internal::disk::{Clock, Disk, MemDisk};
+use spanlog::record::MessageView;
 use spanlog::repair::{FindingKind, RepairPlan, StoreCopy, Verification};
 use spanlog::{Error, ErrorKind, Message, Options, Position, Store};
 
@@ -326,21 +327,8 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     source_disk.set_has_writer();
     let opening = world.opening(&source_disk, world.options.clone().read_only(true));
     let copied = overlap::interrupting(world, Path::new("/"), other, || copy(&opening()?, &target));
-    let start = target.watermarks()?.start;
     let awaits_sector = backup.has_failed && lists_bad_sector_as_lost(world, &target)?;
     backup.has_failed |= !matches!(copied, Ok(Ok(())));
-    if let Ok(Err(error)) = &copied
-        && error.kind() == ErrorKind::Invalid
-        && let Some(end) = error.limit().map(Position::new)
-        && start < end
-        && may_forget(world)
-    {
-        world.excuse("reused-name-stops-a-backup");
-        let is_trimmed = target.trim(end)? >= end;
-        target.close()?;
-        world.backup = is_trimmed.then_some(backup);
-        return update_backup(world, None);
-    }
     // Without a common record, such a source looks like a snapshot that has continued differently.
     if let Ok(Err(error)) = &copied
         && error.kind() == ErrorKind::Invalid
@@ -361,7 +349,7 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
     let locks = source_disk.count(Operation::Lock);
     ensure!(Looking, source_disk.changes() == notes + locks, "a backup changed its source");
     for (path, bytes) in finished {
-        let is_right = disk.read(&path)? == Some(bytes);
+        let is_right = disk.read(&path)?.is_some_and(|new| is_unchanged(world, &bytes, &new));
         ensure!(Guarantee::Backup, is_right, "an update has changed {path:?}");
     }
     if awaits_sector {
@@ -372,6 +360,25 @@ fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
         return outcome;
     }
     Ok(())
+}
+
+/// Returns true if two files of a segment differ at most in records of topics that may have been
+/// forgotten, in whose place the `new` one has a filler.
+fn is_unchanged(world: &World, mut old: &[u8], mut new: &[u8]) -> bool {
+    while old != new {
+        let Ok(before) = MessageView::parse(old) else { return false };
+        let Ok(after) = MessageView::parse(new) else { return false };
+        let is_erased = may_forget(world)
+            && world.model.deleted_topics.contains(before.topic())
+            && after.topic() == "SPANLOG_DAMAGED"
+            && after.size() == before.size();
+        if before.bytes() != after.bytes() && !is_erased {
+            return false;
+        }
+        old = &old[before.bytes().len()..];
+        new = &new[after.bytes().len()..];
+    }
+    true
 }
 
 /// Returns true if the backup admits that it lacks records of a page that is still unreadable.

@@ -10,7 +10,8 @@ use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::StoreCopy;
 use spanlog::{
-    CursorOptions, Durability, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
+    CursorOptions, Durability, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits,
+    Store,
 };
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::machine::{DIRS, Machine};

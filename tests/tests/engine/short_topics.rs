@@ -4,16 +4,18 @@ use std::path::Path;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
+use spanlog::config::Redundancy;
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::record::MessageView;
 use spanlog::repair::{RepairPlan, StoreCopy, Verification};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{ROOT, bare_options, files, fixed_clock, open};
+use spanlog_tests::small_store::{ROOT, bare_options, files, fixed_clock, open, options};
 
+use crate::active_disk::check_sound;
 use crate::races::{interrupt_call, interruptible_disk};
 
 const LIMITS: Limits =
@@ -1003,21 +1005,113 @@ fn a_trimmed_backup_takes_a_name_again_although_it_has_a_cursor() {
     assert_eq!(count_from(&backup, "reply", 0), 1);
 }
 
-#[test]
-fn a_backup_takes_a_name_again_once_its_old_records_are_gone() {
-    let store = with_deleted_topic(&new_disk());
-    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
-    copy(&store, &backup).unwrap();
-    forget_deleted(&store);
+/// Returns a store in which `reply` has begun again, and the disk of its backup from before. That
+/// has an unfinished job of `kept` beside the deleted messages of `reply` and `second`.
+fn store_with_reused_name(options: &Options) -> (Store, Arc<MemDisk>) {
+    let store = open(&new_disk(), bare_options()).unwrap();
+    put(&store, "kept");
+    store.cursor("kept", "team", CursorOptions::new()).unwrap().close().unwrap();
+    for topic in ["reply", "second", "reply"] {
+        put(&store, topic);
+    }
     fill_segment(&store);
+    put(&store, "reply");
+    let disk = Machine::with_limits(LIMITS).mem;
+    let backup = open(&disk, options.clone().deliver(false)).unwrap();
     copy(&store, &backup).unwrap();
+    store.delete_topic("reply", false).unwrap();
+    store.delete_topic("second", false).unwrap();
+    copy(&store, &backup).unwrap();
+    backup.close().unwrap();
+    forget_deleted(&store);
     assert_eq!(put(&store, "reply"), 0);
-    let outcome = copy(&store, &backup);
-    known_fault("reused-name-stops-a-backup", outcome.is_ok());
-    assert_eq!(backup.watermarks().unwrap().start.get(), 0);
-    backup.trim(spanlog::Position::new(outcome.unwrap_err().limit().unwrap())).unwrap();
+    (store, disk)
+}
+
+/// Checks and closes a backup of that store.
+#[track_caller]
+fn check_reused_name(backup: &Store, disk: &Arc<MemDisk>) {
+    let check = |store: &Store| {
+        assert_eq!(store.watermarks().unwrap().start.get(), 0);
+        let counts = ["kept", "reply", "second"].map(|topic| count_from(store, topic, 0));
+        assert_eq!(counts, [1, 1, 0]);
+        assert_eq!(store.bounds("reply", 0).unwrap().unwrap().max.get(), 1);
+        assert_eq!(store.losses().unwrap(), []);
+    };
+    check(backup);
+    backup.close().unwrap();
+    check_sound(disk);
+    let rebuilt = Arc::new(disk.kill());
+    rebuilt.lose(&Path::new(ROOT).join("consumequeue"));
+    check(&open(&rebuilt, bare_options().deliver(false)).unwrap());
+}
+
+#[test]
+fn a_backup_takes_a_name_again_and_saves_its_old_records() {
+    for options in [bare_options(), options(), options().redundancy(Redundancy::Mirror)] {
+        let (store, disk) = store_with_reused_name(&options);
+        let backup = open(&disk, options.clone().deliver(false)).unwrap();
+        let reader = open(&disk, options.read_only(true)).unwrap();
+        copy(&store, &backup).unwrap();
+        reader.refresh().unwrap();
+        assert_eq!(count_from(&reader, "reply", 0), 1);
+        let saved = || {
+            let mut topics = Vec::new();
+            for (path, _) in files(disk.as_ref(), &Path::new(ROOT).join(".spanlog/saved")) {
+                let bytes = disk.read(&path).unwrap().unwrap();
+                let mut rest = &bytes[..];
+                while let Ok(view) = MessageView::parse(rest) {
+                    topics.push(view.topic().to_owned());
+                    rest = &rest[view.size() as usize..];
+                }
+            }
+            topics
+        };
+        assert_eq!(saved(), ["reply", "second", "reply", "reply"]);
+        check_reused_name(&backup, &disk);
+
+        let backup = open(&disk, bare_options().deliver(false)).unwrap();
+        assert_eq!(put(&store, "second"), 0);
+        copy(&store, &backup).unwrap();
+        assert_eq!(count_from(&backup, "second", 0), 1);
+        assert_eq!(saved().len(), 4);
+    }
+}
+
+#[test]
+fn a_backup_takes_a_name_again_despite_a_failure_at_any_call() {
+    let (store, first) = store_with_reused_name(&bare_options());
+    for nth in 1.. {
+        let mem = Arc::new(first.kill());
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        let target = open(&disk, bare_options().deliver(false)).unwrap();
+        disk.fail_from(nth);
+        let is_complete = copy(&store, &target).is_ok();
+        let mut random = fastrand::Rng::with_seed(nth);
+        for image in [mem.kill(), mem.crash(&mut || random.bool())].map(Arc::new) {
+            // The source may delete the new message before the next update.
+            open(&image, bare_options().deliver(false)).unwrap().close().unwrap();
+            check_sound(&image);
+            let backup = open(&image, bare_options().deliver(false)).unwrap();
+            copy(&store, &backup).unwrap();
+            check_reused_name(&backup, &image);
+        }
+        if is_complete {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_backup_of_a_backup_takes_a_name_again() {
+    let (store, disk) = store_with_reused_name(&bare_options());
+    let backup = open(&disk, bare_options().deliver(false)).unwrap();
+    let far_disk = new_disk();
+    let far = open(&far_disk, bare_options().deliver(false)).unwrap();
+    copy(&backup, &far).unwrap();
     copy(&store, &backup).unwrap();
-    assert_eq!(count_from(&backup, "reply", 0), 1);
+    copy(&backup, &far).unwrap();
+    check_reused_name(&far, &far_disk);
 }
 
 /// The queue seems to continue after messages that the source has deleted before the update.

@@ -13,12 +13,12 @@ use crate::base::offsets::Position;
 use crate::disk::{Access, Disk};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{
-    FILLER_TOPIC, RecordBuffer, SHORT_FILLER_TOPIC, Segment, SegmentList, used_bytes,
+    ERASED_FLAG, FILLER_TOPIC, RecordBuffer, SHORT_FILLER_TOPIC, Segment, SegmentList, used_bytes,
 };
 use crate::log::salvage::unused_path;
 use crate::record::{
-    Content, Encoding, Message, PADDING_BYTES, Stamp, UniqueIds, encode, padding, property, stamp,
-    sys_flag,
+    Content, Encoding, Message, MessageView, PADDING_BYTES, Stamp, UniqueIds, encode, padding,
+    property, stamp, sys_flag,
 };
 
 /// Length in bytes of the shortest record that [`encode`] builds: topic and id of one byte each.
@@ -82,6 +82,21 @@ fn store_time_at(segment: &Arc<Segment>, from: u64) -> Result<Option<i64>> {
 pub(crate) fn filler(len: u64, position: Position, store_ms: i64) -> Result<Vec<u8>> {
     let stamped = Stamp { position: position.get(), queue_offset: 0, store_ms };
     stamped_filler(len, (0, 0), &stamped)
+}
+
+/// Builds the filler that takes the place of one record of a forgotten topic.
+///
+/// # Errors
+/// `Invalid` if the record is shorter than any filler, which only those of RocketMQ can be.
+pub(crate) fn erased(view: &MessageView<'_>) -> Result<Vec<u8>> {
+    let position = view.position().get();
+    let len = u64::from(view.size());
+    if len < MIN_FILLER_BYTES {
+        let text = format!("cannot erase a record of {len} bytes: no filler is that short");
+        return Err(Error::new(ErrorKind::Invalid, text).with_offset(position));
+    }
+    let stamped = Stamp { position, queue_offset: 0, store_ms: view.store_ms() };
+    stamped_filler(len, (0, ERASED_FLAG), &stamped)
 }
 
 /// Like [`filler`], with any queue number, flag and queue offset.

@@ -96,7 +96,7 @@ pub(crate) use examine::{
 };
 pub(crate) use failed_files::{clear_failure, complete_prefix, use_old_file};
 pub(crate) use failover::directories_beside_mirrors;
-pub(crate) use fill::{MIN_FILLER_BYTES, filler};
+pub(crate) use fill::{MIN_FILLER_BYTES, erased, filler};
 pub(crate) use healed::{overwrite, replace_prefix, replace_unfinished, switch_to};
 pub(crate) use mirrors::{
     MirrorGuard, Mirrors, NewParity, OpenMirror, ParityFlush, Room, adopt_mirror, best_target,
@@ -108,7 +108,7 @@ pub(crate) use recover::{end_of_written, lacks_only_head};
 pub(crate) use relocate::{BadSectors, Relocation, finish_move, is_spoiled, old_files_of};
 pub(crate) use renew::{KnownEnd, renew_segment};
 pub(crate) use replica::{is_following, is_replicated};
-pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};
+pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible, unused_path};
 pub(crate) use scrubbed::{EntryName, EntryState, sum_lengths};
 pub(crate) use seal::{Sealed, seal, seal_copy};
 pub(crate) use sectors::{SPOILED_HEAD, Sectors, list_bases};

@@ -48,7 +48,7 @@ pub(crate) fn salvage(
 
 /// Returns a path in `dir` that does not exist yet. The log may be truncated at the same position
 /// twice, and saved files are never overwritten.
-pub(super) fn unused_path(
+pub(crate) fn unused_path(
     disk: &dyn Disk,
     dir: &Path,
     end: Position,

@@ -1,8 +1,10 @@
 //! Writes the log of a backup, which has the bytes of another one at the same positions.
 //!
 //! What the other log could not supply becomes fillers within a segment, an early padding at its
-//! end, or a lost range of whole segments. Only the healer changes that later.
+//! end, or a lost range of whole segments. Only the healer changes that later. The records of a
+//! forgotten topic become fillers when its name is used again.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
@@ -13,14 +15,17 @@ use crate::engine::Engine;
 use crate::engine::append::append_at;
 use crate::engine::background::Checkpointer;
 use crate::engine::damage::review_damage;
+use crate::engine::deletions::records_end;
 use crate::engine::losses::{
     LossList, adopt_losses, describe, lost_gaps, missing_in, record_fillers,
 };
 use crate::error::{Error, ErrorKind, Result};
-use crate::index::consume_queue::{ConsumeQueue, MAX_EXPECTED_GAP, MAX_GAP};
+use crate::files::segment::is_erased;
+use crate::index::consume_queue::{ConsumeQueue, MAX_EXPECTED_GAP, MAX_GAP, release};
 use crate::log::{Ancestry, MIN_FILLER_BYTES, Purpose, filler};
-use crate::maintenance::heal::{Source, heal_ranges, needs};
+use crate::maintenance::heal::{Source, erase, heal_ranges, needs};
 use crate::maintenance::loss::{fill_lost_offsets, offline_positions};
+use crate::record::MessageView;
 
 /// The usual length of the fillers of a long range.
 const FILLER_BYTES: u64 = 256 << 10;
@@ -138,8 +143,46 @@ impl<'a> BackupLog<'a> {
         Checkpointer::new(self.engine).reserve_offsets(&ends)
     }
 
-    /// Removes a queue from the list of losses, which would otherwise reserve its old offsets.
-    pub fn forget_losses(self, queue: &ConsumeQueue) -> Result<()> {
+    /// Returns true if the source, whose log begins at `start`, has given up all records that the
+    /// backup has of a queue. It has deleted them, or it is another backup and has erased them.
+    pub fn is_only_holder(self, queue: &ConsumeQueue, start: Position) -> Result<bool> {
+        if records_end(self.engine, queue)? <= start {
+            return Ok(true);
+        }
+        let Some(last) = release::position_before(queue, u64::MAX) else { return Ok(false) };
+        let mut reader = self.source.log.reader();
+        match reader.record(last) {
+            Ok(Some(span)) => {
+                Ok(MessageView::parse(reader.bytes(span)).is_ok_and(|view| is_erased(&view)))
+            }
+            Err(error) if reader.lost_range(last).is_none() => Err(error),
+            Ok(None) | Err(_) => Ok(false),
+        }
+    }
+
+    /// Returns the bases of the segments with the records of a queue, deleted or not.
+    pub fn segments_of(self, queue: &ConsumeQueue) -> Result<BTreeSet<Position>> {
+        let len = self.engine.options.segment_size;
+        let mut bases = BTreeSet::new();
+        let mut next = queue.bracket(self.engine.log.start(), queue.entry_bounds().min.get())?.1;
+        while let Some((offset, entry)) = next {
+            let base = Position::new(entry.position.get() / len * len);
+            bases.insert(base);
+            next = queue.bracket(base + len, offset + 1)?.1;
+        }
+        Ok(bases)
+    }
+
+    /// Moves the records of some queues from the segment at `base` to a saved file, and leaves
+    /// fillers. The caller then resets those queues.
+    pub fn erase(self, base: Position, queues: &NextOffsets) -> Result<()> {
+        erase(self.engine, base, &|view| {
+            view.has_index_entry() && queues.contains_key(&(view.topic().to_owned(), view.queue()))
+        })
+    }
+
+    /// Removes queues from the list of losses, which would otherwise reserve their old offsets.
+    pub fn forget_losses(self, queues: &NextOffsets) -> Result<()> {
         let mut list = LossList::lock(self.engine);
         let mut ranges = list.ranges(&lost_gaps(self.engine))?.to_vec();
         if ranges.is_empty() {
@@ -147,7 +190,7 @@ impl<'a> BackupLog<'a> {
         }
         ranges.retain_mut(|range| {
             range.keep_after(|range| {
-                range.runs.retain(|(name, _)| name.0 != queue.topic() || name.1 != queue.id());
+                range.runs.retain(|(name, _)| !queues.contains_key(name));
             })
         });
         list.known.ranges = Some(Arc::new(ranges));

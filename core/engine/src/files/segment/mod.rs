@@ -22,8 +22,10 @@ pub use segment::{Budget, Segment, SegmentLocation};
 
 pub(crate) use growth::{MAPPED_BYTES, increment_end};
 pub(crate) use name::{MirrorKind, parse_mirror_name};
-pub use prefix::is_filler;
-pub(crate) use prefix::{FILLER_TOPIC, MARKER_BYTES, Prefix, PrefixState, SHORT_FILLER_TOPIC};
+pub(crate) use prefix::{
+    ERASED_FLAG, FILLER_TOPIC, MARKER_BYTES, Prefix, PrefixState, SHORT_FILLER_TOPIC,
+};
+pub use prefix::{is_erased, is_filler};
 pub(crate) use record_buffer::{RecordBuffer, SHORT_RECORD_BYTES};
 pub(crate) use search::{search_map, written_chunks};
 pub(crate) use segment::FindMoved;

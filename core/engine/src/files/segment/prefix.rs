@@ -115,3 +115,12 @@ pub fn is_filler(view: &MessageView<'_>) -> bool {
     view.sys_flag() == sys_flag::ROLLBACK
         && [FILLER_TOPIC, SHORT_FILLER_TOPIC].contains(&view.topic())
 }
+
+/// The flag of a filler that replaces one record of a forgotten topic in a backup.
+pub(crate) const ERASED_FLAG: i32 = 1;
+
+/// Returns true if `view` is such a filler.
+#[must_use]
+pub fn is_erased(view: &MessageView<'_>) -> bool {
+    is_filler(view) && view.queue_offset().get() == 0 && view.flag() == ERASED_FLAG
+}

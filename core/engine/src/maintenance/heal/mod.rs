@@ -8,10 +8,12 @@
 //! | `merge.rs` | takes each record from the first file or source that has it |
 //! | `evidence.rs`, `entries.rs` | compare a record with its neighbors, and with the indexes |
 //! | `draft.rs` | the new file |
+//! | `erase.rs` | gives a segment of a backup a new file without the records of forgotten topics |
 //! | `source.rs`, `files.rs` | reading a source; the files of a backup |
 
 mod draft;
 mod entries;
+mod erase;
 mod evidence;
 mod files;
 mod healer;
@@ -22,3 +24,5 @@ mod source;
 pub use files::{read_deleted, restore_backup};
 pub use healer::{heal, heal_from_old_files, heal_ranges, needs};
 pub use source::Source;
+
+pub(crate) use erase::erase;

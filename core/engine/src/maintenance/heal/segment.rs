@@ -62,7 +62,7 @@ pub(super) struct SegmentHealer<'a> {
 
 /// What a new file is for.
 #[derive(Clone, Copy)]
-enum Place<'a> {
+pub(super) enum Place<'a> {
     Gap,
     Prefix(Position),
     Replacing(&'a Arc<Segment>),
@@ -343,7 +343,7 @@ impl<'a> SegmentHealer<'a> {
         Ok(false)
     }
 
-    fn begin_draft(&self, place: Place<'_>) -> Result<Draft<'a>> {
+    pub(super) fn begin_draft(&self, place: Place<'_>) -> Result<Draft<'a>> {
         let engine = self.engine;
         let mut outcome = self.create_file(place);
         while outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Full)
@@ -404,7 +404,7 @@ impl<'a> SegmentHealer<'a> {
     }
 
     /// Lets the log use a finished draft. Returns false if the log has changed there.
-    fn install(
+    pub(super) fn install(
         &mut self,
         draft: &Draft<'_>,
         place: Place<'_>,

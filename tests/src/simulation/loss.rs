@@ -68,7 +68,7 @@ fn run(world: &mut World) -> Checked {
         healing::damage_and_heal(world)?;
         return check_healed(world, &before);
     }
-    abandon(world)?;
+    let is_exact = abandon(world)?;
     let left = readable(world, world.owner())?;
     let lost: Messages = before.difference(&left).copied().collect();
     check_report(world, &lost)?;
@@ -77,7 +77,7 @@ fn run(world: &mut World) -> Checked {
     let lost: Messages = lost.into_iter().filter(is_job).collect();
     let is_told = lost.is_subset(&missed) && missed.is_disjoint(&delivered);
     ensure!(Jobs, is_told, "{lost:?} are lost, but a cursor has missed {missed:?}");
-    restore(world, &starts)?;
+    restore(world, &starts, is_exact)?;
     let (mut delivered, _) = audit(world)?;
     world.update_deadlines();
     // The cursor has no dead letters, so it drops the jobs whose time to live has ended.
@@ -103,7 +103,8 @@ fn check_healed(world: &mut World, before: &Messages) -> Checked {
 }
 
 /// Erases a directory before or after the store is opened, and replaces it while the store runs.
-fn abandon(world: &mut World) -> Checked {
+/// Returns false if the queues could not tell which offsets had their messages there.
+fn abandon(world: &mut World) -> Checked<bool> {
     let dir = world.dirs[world.rng.usize(..world.dirs.len())].clone();
     let is_running = world.rng.bool();
     world.note(format!("  {} is lost, while the store runs: {is_running}", dir.display()));
@@ -128,14 +129,20 @@ fn abandon(world: &mut World) -> Checked {
         world.spawn(world.options.clone().allow_offline(true))?;
     }
     let store = &world.processes.last().expect("spawned above").store;
+    let inspection = store.inspect()?;
+    let is_indexed = inspection.refused.is_none()
+        && inspection.backfill_bytes == 0
+        && !world.owner().recovery().rebuilt_queues;
     store.remove_directory(&dir)?;
+    // An opening asks the queues again about a range without messages.
+    let is_exact = is_indexed && store.losses()?.iter().all(|loss| loss.messages > 0);
     store.add_directory(&DirectoryOptions::new(&dir))?;
     world.processes.truncate(1);
-    Ok(())
+    Ok(is_exact)
 }
 
 /// Restores the store. The first attempts may end in a crash. `starts` are those before the loss.
-fn restore(world: &mut World, starts: &Starts) -> Checked {
+fn restore(world: &mut World, starts: &Starts, is_exact: bool) -> Checked {
     healing::crash_in_restores(world, &|_| {})?;
     let store = world.owner().clone();
     let reader = open_rebuilding_reader(world)?;
@@ -150,7 +157,7 @@ fn restore(world: &mut World, starts: &Starts) -> Checked {
     let is_deleted =
         |loss: &Loss| loss.messages > 0 && loss.queues.iter().all(|row| were_deleted(starts, row));
     let is_unused = world.model.has_unused_offsets() || restored.missing.iter().all(is_deleted);
-    if !restored.missing.is_empty() && is_unused {
+    if !restored.missing.is_empty() && is_unused && !is_exact {
         world.excuse("restore-misses-unused-offsets");
         return Ok(());
     }

@@ -17,7 +17,6 @@ use spanlog::{
     Cursor, CursorOptions, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
 };
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
     NOW_MS, QUEUES, ROOT, TOPIC, bare_options, body, check, files, fixed_clock, forget_end,
@@ -151,7 +150,7 @@ fn verify(disk: &Arc<MemDisk>) -> Verification {
     verification
 }
 
-fn repair(disk: &Arc<MemDisk>, options: &Options) {
+pub fn repair(disk: &Arc<MemDisk>, options: &Options) {
     for _ in 0..3 {
         let mut verification =
             Verification::on(disk.clone(), fixed_clock(), ROOT, options).unwrap();
@@ -335,19 +334,6 @@ fn a_backup_may_lack_the_start_of_a_lost_segment() {
     assert_eq!(reported(&store), unreadable(&store));
     store.close().unwrap();
     verify(&disk);
-}
-
-/// Seed 7.
-#[test]
-fn a_message_that_a_repair_has_removed_is_not_missing_after_a_restore() {
-    let (disk, positions) = create();
-    disk.flip(Path::new("/d0/00000000000000000000"), positions[5].get() + 100, 0x10).unwrap();
-    repair(&disk, &bare_options());
-    // As if the repair had been interrupted before its last step.
-    disk.remove(Path::new("/store/.spanlog/losses")).unwrap();
-    back_up(&disk, &open(&disk, bare_options()).unwrap(), "/new");
-    let restored = abandon(&disk, "/d0").restore("/new").unwrap();
-    known_fault("restore-misses-unused-offsets", restored.missing.is_empty());
 }
 
 #[test]

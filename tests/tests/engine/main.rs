@@ -37,6 +37,7 @@ mod limits;
 mod looking;
 mod lookup;
 mod losses;
+mod losses_beside_fillers;
 mod lost_offsets;
 mod many_queues;
 mod mirror_simulation;

@@ -92,13 +92,16 @@ impl<'a> LossList<'a> {
         ranges.sort_by_key(|range| range.positions.start);
         let described: Vec<_> = ranges.iter().map(|range| range.positions.clone()).collect();
         let whole = ranges.len();
-        for range in others {
-            ranges.extend(remainder(engine, range)?);
+        for range in &others {
+            ranges.extend(remainder(engine, range.clone())?);
         }
         let new = without(gaps, &described);
         let lost = without(&new, &engine.directories.registry().expired_positions());
         ranges.extend(describe(engine, &without(&new, &lost))?);
-        ranges.extend(describe(engine, &lost)?);
+        for mut range in describe(engine, &lost)? {
+            limit_to_former(&mut range, &others);
+            ranges.push(range);
+        }
         if whole < ranges.len() {
             let mut claimed = OffsetSet::default();
             ranges.retain_mut(|range| range.keep_after(|range| claimed.claim(range)));
@@ -108,6 +111,20 @@ impl<'a> LossList<'a> {
         let end = partial.map(|range| range.positions.end.get()).max();
         engine.losses.partial_end.store(end.unwrap_or(0), Ordering::Release);
         Ok(Arc::clone(self.known.ranges.insert(Arc::new(ranges))))
+    }
+
+    /// Lists only the offsets that have an index entry for the gaps within `indexed`, which were
+    /// just abandoned. Requires: the queues have all records that the log had there.
+    pub(crate) fn narrow(&mut self, indexed: &[Range<Position>]) -> Result<()> {
+        let engine = self.engine;
+        let mut ranges = self.ranges(&lost_gaps(engine))?.to_vec();
+        for range in ranges.iter_mut().filter(|range| !range.is_partial()) {
+            if without(std::slice::from_ref(&range.positions), indexed).is_empty() {
+                range.runs = runs_with_entries(engine, range)?;
+            }
+        }
+        self.known.ranges = Some(Arc::new(ranges));
+        Ok(())
     }
 
     /// Saves the lost messages durably, and reserves their offsets: a rebuild of the queues finds
@@ -125,6 +142,42 @@ impl<'a> LossList<'a> {
         }
         Checkpointer::new(engine).reserve_offsets(&ends)
     }
+}
+
+/// If `gap` is what a restore has left of one of the `former` gaps, removes the offsets from it
+/// that this did not have.
+fn limit_to_former(gap: &mut MissingRange, former: &[MissingRange]) {
+    let contains_gap = |range: &&MissingRange| {
+        range.positions.start <= gap.positions.start && gap.positions.end <= range.positions.end
+    };
+    let mut former = former.iter().filter(|range| !range.is_partial());
+    let Some(former) = former.find(contains_gap) else { return };
+    let mut added = gap.clone();
+    OffsetSet::of(std::slice::from_ref(former)).claim(&mut added);
+    OffsetSet::of(&[added]).claim(gap);
+}
+
+/// Returns the parts of the runs of `range` for which the queues have no fillers.
+fn runs_with_entries(
+    engine: &Engine,
+    range: &MissingRange,
+) -> Result<Vec<(QueueName, Range<u64>)>> {
+    let mut runs: Vec<(QueueName, Range<u64>)> = Vec::new();
+    for (name, offsets) in &range.runs {
+        let Some(queue) = engine.queues.find(&name.0, name.1) else { continue };
+        let from = QueueOffset::new(offsets.start.max(queue.first_in_files()?));
+        let first = runs.len();
+        queue.visit(from, QueueOffset::new(offsets.end), &mut |offset, entry| {
+            if entry.is_some_and(IndexEntry::is_filler) {
+                return;
+            }
+            match runs[first..].last_mut() {
+                Some((_, last)) if last.end == offset.get() => last.end += 1,
+                _ => runs.push((Arc::clone(name), offset.get()..offset.get() + 1)),
+            }
+        })?;
+    }
+    Ok(runs)
 }
 
 /// Lists the messages as lost whose place fillers have taken in the ordered ranges `filled`.

@@ -12,11 +12,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
-use crate::base::ranges::{numbers, without};
+use crate::base::ranges::{joined, numbers, without};
 use crate::directory::retention::Directory;
 use crate::directory::{Abandoned, Leaving, remove_mirrors, without_segments};
 use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
+use crate::engine::backfill::is_backfilling;
 use crate::engine::background::Checkpointer;
 use crate::engine::bridges::{try_close_bridges, unsealed_file};
 use crate::engine::ceilings::{MAX_MISSING_SEGMENTS, open_ceilings, read_ceilings};
@@ -32,8 +33,8 @@ use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
 use crate::index::consume_queue::IndexEntry;
 use crate::log::{
-    BadSectors, CopyError, CopyResult, LogState, MirrorGuard, Purpose, Scan, SegmentCopy,
-    is_following,
+    BadSectors, CopyError, CopyResult, DamageCause, LogState, MirrorGuard, Purpose, Scan,
+    SegmentCopy, is_following,
 };
 use crate::maintenance::cleaner::{forget_key_files, remove_key_files};
 use crate::maintenance::loss::report::report_losses;
@@ -58,14 +59,16 @@ pub fn remove_directory(
 ) -> Result<()> {
     engine.directories.probe();
     try_close_bridges(engine);
-    engine.directories.begin_change()?.remove(
+    let change = engine.directories.begin_change()?;
+    let earlier = lost_gaps(engine);
+    change.remove(
         path,
         |directory| DirectoryRemoval { engine, directory }.detach(was_clean, may_lose),
         |directory| {
             remove_key_files(engine, directory);
             let removal = DirectoryRemoval { engine, directory };
             removal.forget_mirrors();
-            removal.finish(resume)
+            removal.finish(&earlier, resume)
         },
     )?;
     if uses_mirrors(engine) {
@@ -307,14 +310,20 @@ impl DirectoryRemoval<'_> {
         Ok(())
     }
 
-    /// Lets the running store continue without a directory that the registry no longer has.
-    fn finish(&self, resume: impl FnOnce() -> Result<()>) -> Result<()> {
+    /// Lets the running store continue without a directory that the registry no longer has. The
+    /// `earlier` gaps were lost before.
+    fn finish(
+        &self,
+        earlier: &[Range<Position>],
+        resume: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
         let Self { engine, directory } = *self;
         if directory.is_online() && lost_prefixes(engine, Some(directory.id)).is_empty() {
             return Ok(());
         }
         // No report is computed from half of the change.
         let mut list = LossList::lock(engine);
+        let indexed = without(&fully_indexed(engine), earlier);
         if !has_unlisted_besides(engine, Some(directory.id)) {
             engine.log.set_gaps_are_lost(true);
         }
@@ -337,6 +346,9 @@ impl DirectoryRemoval<'_> {
                 log::warn!("cannot create the next segment yet: {error}");
             }
         }
+        if let Err(error) = list.narrow(&indexed) {
+            log::warn!("offsets without a message may be listed as lost: {error}");
+        }
         list.save()?;
         if engine.directories.drives().offline().is_empty() {
             engine.checkpoints.accept_gaps();
@@ -355,6 +367,24 @@ impl DirectoryRemoval<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the parts of the log in which each message that is not lost has an index entry or a
+/// placeholder. A filler stands for none of those, unlike in a queue that was rebuilt without them.
+fn fully_indexed(engine: &Engine) -> Vec<Range<Position>> {
+    if engine.log.status.is(LogState::EndMissing)
+        || needs_reopening(engine)
+        || engine.checkpoints.built_with_gaps()
+        || is_backfilling(engine)
+    {
+        return Vec::new();
+    }
+    let indexed = engine.indexed();
+    let end = if indexed < engine.log.appended() { indexed } else { Position::MAX_STORED };
+    // An opening may have skipped the damaged records.
+    let damaged = engine.log.damage.ranges().into_iter();
+    let corrupt = damaged.filter(|range| range.cause == DamageCause::Corrupt);
+    without(&[Position::ZERO..end], &joined(corrupt.map(|range| range.positions).collect()))
 }
 
 /// Returns true if the `error` of a read says nothing about its segment.

@@ -209,6 +209,10 @@ impl QueueScan {
         first..end
     }
 
+    fn segment_len(&self) -> u64 {
+        self.files.as_ref().map_or(1, EntryFiles::segment_len)
+    }
+
     fn record(
         &mut self,
         view: &MessageView<'_>,
@@ -281,7 +285,7 @@ impl QueueScan {
         report: &mut Report,
     ) -> Result<()> {
         let covered = self.covered();
-        let segment_len = self.files.as_ref().map_or(1, EntryFiles::segment_len);
+        let segment_len = self.segment_len();
         for offset in offsets.start.max(covered.start)..offsets.end.min(covered.end) {
             let Some(raw) = self.entry(offset, report)? else { return Ok(()) };
             let is_dangling = match IndexEntry::decode(&raw) {
@@ -311,28 +315,48 @@ impl QueueScan {
             let stop = (from + BUFFER_ENTRIES).min(covered.end);
             for at in from..stop {
                 let Some(raw) = self.entry(at, report)? else { break };
-                self.check_trailing(at, raw, end, report);
+                match IndexEntry::decode(&raw) {
+                    Some(entry) => self.check_trailing(at, entry, end, report),
+                    None if raw != UNWRITTEN && report.is_closed => {
+                        self.report_invalid(at, report)?;
+                    }
+                    None => {}
+                }
             }
             offset = stop;
         }
         Ok(())
     }
 
-    /// Checks an entry after that of the last record.
-    fn check_trailing(&self, offset: u64, raw: [u8; 20], end: Position, report: &mut Report) {
-        let Some(entry) = IndexEntry::decode(&raw) else {
-            if raw != UNWRITTEN && report.is_closed {
-                let finding = self.finding(offset, LEFTOVER).damage_if(false);
-                report.extend(Finding { kind: FindingKind::Leftover, ..finding });
-            }
-            return;
-        };
+    /// Reports bytes after the entry of the last record that are not an entry. They are harmless
+    /// only if the queue ends there.
+    fn report_invalid(&mut self, offset: u64, report: &mut Report) -> Result<()> {
+        let next = self.entry(offset + 1, report)?.and_then(|raw| IndexEntry::decode(&raw));
+        if next.is_some() && !self.is_lmq {
+            report.extend(self.finding(offset, DANGLING));
+        } else {
+            let finding = self.finding(offset, LEFTOVER).damage_if(false);
+            report.extend(Finding { kind: FindingKind::Leftover, ..finding });
+        }
+        Ok(())
+    }
+
+    /// Checks an entry after that of the last record. A filler has to be as valid as it would have
+    /// to be after the next append to its queue.
+    fn check_trailing(&self, offset: u64, entry: IndexEntry, end: Position, report: &mut Report) {
         // A flipped bit in the size of an unused entry makes it point to the start of the log.
         let is_plausible = entry.position > Position::ZERO || offset == 0 || self.is_lmq;
         let is_expired =
             entry.position < report.start().max(report.backfill_end) && self.next.is_none();
         let is_missing = is_expired || report.is_unreadable(entry.position);
-        if entry.is_filler() || is_missing && is_plausible {
+        let is_valid = if entry.is_filler() {
+            is_missing
+                || entry.position < report.start()
+                || entry.fills_gap_before_end(end, self.segment_len())
+        } else {
+            is_missing && is_plausible
+        };
+        if is_valid {
             return;
         }
         // In an open store, the writer may have appended more records in the meantime.

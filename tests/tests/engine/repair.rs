@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog::config::OnDamage;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{FindingKind, RepairAction, RepairPlan, Verification};
 use spanlog::{
-    CursorOptions, Error, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Store,
+    CursorOptions, Error, ErrorKind, Message, Options, Position, QueueOffset, ReadLimits, Receipt,
+    Store,
 };
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::rounds::stride;
@@ -483,4 +485,82 @@ fn a_corrupt_filler_before_deleted_messages_is_repaired() {
     bytes[24] ^= 1;
     disk.replace(&path, &bytes).unwrap();
     assert_eq!(repair(&disk, "a corrupt filler").len(), 1);
+}
+
+/// The files of a queue without records, and of one with an early record, end with two fillers.
+const FILLED_QUEUES: [(&str, u64); 2] = [("expired", 0), ("lost", 1)];
+
+/// Returns a closed store that has those queues.
+fn with_last_fillers() -> MemDisk {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    let append_to = |topic| store.append(&Message::new(topic, 0, b"tea")).unwrap();
+    append_to("expired");
+    append_to("expired");
+    append(&store, 0..20);
+    store.trim(append_to("lost").position).unwrap();
+    append(&store, 20..60);
+    let lost = [append_to("lost"), append_to("lost")];
+    append(&store, 60..63);
+    let segments = store.segments().unwrap();
+    store.close().unwrap();
+    for Receipt { position, .. } in lost {
+        let segment = segments.iter().rfind(|segment| segment.base <= position).unwrap();
+        disk.flip(&segment.path, position - segment.base + 90, 1).unwrap();
+    }
+    disk.lose(&Path::new(ROOT).join("consumequeue"));
+    plan(&disk).unwrap().1.apply().unwrap();
+    let store = open(&disk, options()).unwrap();
+    store.hand_over().unwrap();
+    store.close().unwrap();
+    disk.kill()
+}
+
+/// Returns true if the store has no damage after a further message in each of those queues.
+fn stays_sound(disk: &MemDisk) -> bool {
+    let disk = Arc::new(disk.kill());
+    let store = open(&disk, options()).unwrap();
+    for (topic, first) in FILLED_QUEUES {
+        let receipt = store.append(&Message::new(topic, 0, b"next")).unwrap();
+        assert_eq!(receipt.queue_offset.get(), first + 2, "{topic}");
+    }
+    store.close().unwrap();
+    plan(&disk).unwrap().0.is_sound()
+}
+
+#[test]
+fn a_corrupt_filler_at_the_end_of_a_queue_is_found_before_the_next_append() {
+    let original = with_last_fillers();
+    assert!(stays_sound(&original));
+    for (topic, first) in FILLED_QUEUES {
+        let path = Path::new(ROOT).join(format!("consumequeue/{topic}/0/{:020}", 0));
+        let fillers = 20 * first..20 * (first + 2);
+        let flips = fillers.map(|at| (at, 0x10)).chain([(20 * first, 0x80)]);
+        for (at, mask) in flips {
+            let disk = Arc::new(original.kill());
+            disk.flip(&path, at, mask).unwrap();
+            let (verification, repair) = plan(&disk).unwrap();
+            // The position is far past the end of the log.
+            assert!(at % 20 != 4 || !verification.is_sound(), "{topic} {at}");
+            repair.apply().unwrap();
+            assert!(plan(&disk).unwrap().0.is_sound(), "{topic} {at}");
+            assert!(stays_sound(&disk), "{topic} {at}");
+        }
+    }
+}
+
+#[test]
+fn a_truncation_leaves_no_filler_past_the_end_of_the_log() {
+    let disk = Arc::new(with_last_fillers());
+    let segments = open(&disk, options().read_only(true)).unwrap().segments().unwrap();
+    disk.flip(&segments[1].path, 90, 1).unwrap();
+    disk.lose(&Path::new(ROOT).join(".spanlog/queues"));
+    let store = open(&disk, options().on_damage(OnDamage::Truncate)).unwrap();
+    assert_eq!(store.recovery().end, segments[1].base);
+    store.close().unwrap();
+    assert_eq!(plan(&disk).unwrap().0.findings().iter().find(|found| found.is_damage), None);
+    let store = open(&disk, options()).unwrap();
+    assert_eq!(store.append(&Message::new("expired", 0, b"next")).unwrap().queue_offset.get(), 2);
+    store.close().unwrap();
+    assert!(plan(&disk).unwrap().0.is_sound());
 }

@@ -67,6 +67,10 @@ impl Survey {
                     _ => QueueOffset::ZERO,
                 };
                 self.queues.isolate_inaccessible(queue.trim(floor, self.first_base()))?;
+                if !is_restored {
+                    let log = self.first_base()..visible;
+                    self.queues.isolate_inaccessible(queue.correct_kept_fillers(&log))?;
+                }
             }
         }
         for (key, &end) in &ends {

@@ -8,14 +8,12 @@ use spanlog::config::Placement;
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::MemDisk;
 use spanlog::read::KeyQuery;
-use spanlog::repair::Verification;
 use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    NOW_MS, ROOT, TOPIC, append, bare_options, files, fixed_clock, forget_end, open, open_at,
-    options,
+    NOW_MS, ROOT, TOPIC, append, bare_options, files, forget_end, open, open_at, options,
 };
 
 use super::{abandon, active_directory, with_id};
@@ -142,21 +140,4 @@ fn expired_messages_stay_hidden_from_readers_of_a_full_disk() {
     machine.disk.fail(Fault { operation, nth: 2, failure: Failure::Full, persistent: true });
     store.delete_topic("first", false).unwrap();
     known_fault("full-disk-shows-expired-messages", is_hidden());
-}
-
-/// The entry points far beyond the end of the log.
-#[test]
-fn verify_finds_a_corrupt_filler_at_the_end_of_a_queue() {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..45);
-    store.close().unwrap();
-    let position = 4095_u64 + (1 << 28);
-    let tag_code = 0x7fff_ffff_0000_0000_u64;
-    let filler = [&position.to_be_bytes()[..], &2_u32.to_be_bytes(), &tag_code.to_be_bytes()];
-    let path = Path::new(ROOT).join(format!("consumequeue/{TOPIC}/0/{:020}", 0));
-    disk.corrupt(&path, 15 * 20, &filler.concat()).unwrap();
-    let mut verification = Verification::on(disk, fixed_clock(), ROOT, &bare_options()).unwrap();
-    verification.run().unwrap();
-    known_fault("verify-trusts-last-fillers", !verification.is_sound());
 }

@@ -67,13 +67,14 @@ impl IndexEntry {
     /// The first segment has no predecessor. There, the filler repeats `next`, and consumers that
     /// do not filter by tag receive that message once more. In a delay queue, where tag codes are
     /// delivery times, RocketMQ would deliver the repeated message early. It skips no other entries
-    /// there, so [`Self::FILLER`] is used.
+    /// there, so [`Self::FILLER`] is used. So it is if there is no next message to repeat.
     #[must_use]
     pub(crate) fn filler_before(next: Self, segment_len: u64) -> Self {
         let segment = next.position.get() / segment_len * segment_len;
+        let can_repeat = next.size != Self::FILLER.size && i32::try_from(next.tag_code).is_ok();
         match segment.checked_sub(1) {
             Some(last) => Self { position: Position::new(last), size: 2, tag_code: GAP_TAG },
-            None if i32::try_from(next.tag_code).is_ok() => Self { tag_code: GAP_TAG, ..next },
+            None if can_repeat => Self { tag_code: GAP_TAG, ..next },
             None => Self::FILLER,
         }
     }
@@ -91,6 +92,13 @@ impl IndexEntry {
         self == Self::FILLER
             || self == Self::filler_before(next, segment_len)
             || is_earlier && self == Self::filler_before(earlier, segment_len)
+    }
+
+    /// Returns true if this is a filler before any message that is appended to a log that ends at
+    /// `end`. Only such fillers may follow the last message of a queue.
+    #[must_use]
+    pub fn fills_gap_before_end(self, end: Position, segment_len: u64) -> bool {
+        self.fills_gap_before(Self { position: end, ..Self::FILLER }, segment_len)
     }
 
     /// Returns true if the entry stands for a missing message.
@@ -252,6 +260,8 @@ mod tests {
         assert!(!filler(9000).fills_gap_before(next(4096), 4096));
         let delayed = IndexEntry { tag_code: 1_700_000_000_000, ..next(200) };
         assert_eq!(IndexEntry::filler_before(delayed, 4096), IndexEntry::FILLER);
+        let end = IndexEntry { position: Position::new(200), ..IndexEntry::FILLER };
+        assert!(IndexEntry::filler_before(end, 4096).fills_gap_before(next(200), 4096));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The end of a queue, which may be past its last message: offsets stay reserved after their
 //! records were deleted or lost.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -105,6 +106,38 @@ impl ConsumeQueue {
             }
         }
         self.files.truncate(end)
+    }
+
+    /// Durably corrects the fillers that a rebuild has kept before the first message, unless they
+    /// fit the `log`. No record can replace one that is corrupt, or that a truncation has left past
+    /// the end, and the next message would have a lower position.
+    pub(crate) fn correct_kept_fillers(&self, log: &Range<Position>) -> Result<()> {
+        let segment_len = self.files.segment_len();
+        let Bounds { min, max } = self.entry_bounds();
+        let mut wrong = Vec::new();
+        self.files.visit(0, min.get(), &mut |offset, entry| {
+            if let Some(entry) = entry
+                && entry.is_filler()
+                && entry.position >= log.start
+                && !entry.fills_gap_before_end(log.end, segment_len)
+            {
+                wrong.push((offset, entry));
+            }
+        })?;
+        for run in wrong.chunk_by(|(offset, _), (next, _)| offset + 1 == *next) {
+            let (first, _) = run[0];
+            let next = match self.next_entry(first, max.get())? {
+                Some((_, next)) => next,
+                None => IndexEntry { position: log.end, ..IndexEntry::FILLER },
+            };
+            let filler = IndexEntry::filler_before(next, segment_len);
+            let mut bytes = Vec::new();
+            for (_, old) in run {
+                bytes.extend(if old.is_unused() { filler.to_unused() } else { filler }.encode());
+            }
+            self.files.write_durably(first, &bytes)?;
+        }
+        Ok(())
     }
 
     /// Returns the position of the last message, if its entry is in the files.

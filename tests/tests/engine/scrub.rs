@@ -10,12 +10,11 @@ use spanlog::internal::disk::Disk;
 use spanlog::read::{KeyQuery, ReadStatus};
 use spanlog::{Message, Options, Position, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, Operation};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::scheduler::Delay;
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{
-    ROOT, TOPIC, append, bare_options, files, open_at, options, survivors,
+    ROOT, TOPIC, append, bare_options, check, files, open_at, options, survivors,
 };
 
 use crate::active_disk::check_sound;
@@ -317,11 +316,90 @@ fn a_bad_sector_of_a_queue_waits_while_one_of_its_records_is_damaged() {
     assert!(survivors(&store).errors.is_empty());
 }
 
+/// Returns the paths and the contents of the files of all queues.
+fn queue_files(machine: &Machine) -> Vec<(PathBuf, Option<Vec<u8>>)> {
+    let found = files(machine.mem.as_ref(), &Path::new(ROOT).join("consumequeue"));
+    found.into_iter().map(|(path, _)| (path.clone(), machine.mem.read(&path).unwrap())).collect()
+}
+
+/// Returns the path of a file of the first queue, which has 20 entries.
+fn queue_file(number: u64) -> PathBuf {
+    Path::new(ROOT).join(format!("consumequeue/{TOPIC}/0/{:020}", 400 * number))
+}
+
 #[test]
 fn a_pass_repairs_a_queue_whose_file_was_deleted() {
-    let (machine, store) = filled(options(), 30);
-    let path = first_file(&machine, "consumequeue");
-    machine.mem.lose(&path);
-    store.scrub().unwrap();
-    known_fault("deleted-queue-file-needs-a-reopening", machine.mem.read(&path).unwrap().is_some());
+    let dirs = queue_file(0).ancestors().skip(1).take(3).map(Path::to_owned).collect::<Vec<_>>();
+    for path in (0..3).map(queue_file).chain(dirs) {
+        for is_mapped in [false, true] {
+            let (machine, store) = filled(options(), 150);
+            let before = queue_files(&machine);
+            if is_mapped {
+                check(&store, 0..150);
+            }
+            machine.mem.lose(&path);
+            assert_eq!(store.scrub().unwrap().index_damage, None, "{path:?}");
+            assert!(queue_files(&machine) == before, "{path:?}");
+            let crashed = Arc::new(machine.mem.crash(&mut || false));
+            assert!(before.iter().all(|(path, bytes)| crashed.read(path).unwrap() == *bytes));
+            append(&store, 150..200);
+            check(&store, 0..200);
+            store.close().unwrap();
+            check_sound(&machine.mem);
+        }
+    }
+}
+
+#[test]
+fn a_deleted_queue_file_that_a_read_has_missed_is_reported_and_repaired() {
+    let (machine, store) = filled(options().scrub_interval(Duration::MAX), 300);
+    machine.mem.lose(&queue_file(1));
+    assert!(!survivors(&store).errors.is_empty());
+    assert!(listed(&store).is_empty() && alarm(&store.inspect().unwrap()).is_some());
+    run_due(&store);
+    check(&store, 0..300);
+    assert_eq!(alarm(&store.inspect().unwrap()), None);
+}
+
+#[test]
+fn a_deleted_queue_file_that_a_write_has_missed_is_repaired() {
+    let (machine, store) = filled(options().scrub_interval(Duration::MAX), 30);
+    machine.mem.lose(&queue_file(0));
+    append(&store, 30..90);
+    store.wait_indexed().unwrap();
+    store.run(Task::Probe).unwrap();
+    run_due(&store);
+    store.close().unwrap();
+    check_sound(&machine.mem);
+    check(&machine.open(options()), 0..90);
+}
+
+#[test]
+fn a_deleted_queue_file_is_repaired_although_its_messages_have_expired() {
+    let (machine, store) = filled(options(), 150);
+    store.trim(store.segments().unwrap()[6].base).unwrap();
+    let kept = survivors(&store).numbers;
+    machine.mem.lose(&Path::new(ROOT).join("consumequeue"));
+    assert_eq!(store.scrub().unwrap().index_damage, None);
+    assert_eq!(survivors(&store).numbers, kept);
+    store.close().unwrap();
+    check_sound(&machine.mem);
+    assert!(!machine.open(options()).recovery().rebuilt_queues);
+}
+
+/// Its entry would become a filler.
+#[test]
+fn a_deleted_queue_file_waits_while_one_of_its_records_is_damaged() {
+    let (machine, store) = filled(options(), 150);
+    let flip = || machine.mem.flip(&store.segments().unwrap()[0].path, 90, 1).unwrap();
+    flip();
+    machine.mem.lose(&queue_file(0));
+    assert!(store.scrub().unwrap().index_damage.is_some());
+    flip();
+    for _ in 0..2 {
+        machine.clock.advance(DAY_MS);
+        store.scrub().unwrap();
+    }
+    assert_eq!(store.scrub().unwrap().index_damage, None);
+    check(&store, 0..150);
 }

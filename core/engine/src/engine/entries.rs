@@ -11,12 +11,14 @@ use crate::engine::Engine;
 use crate::engine::backfill::is_backfilling;
 use crate::engine::losses::offline_gaps;
 use crate::error::{ErrorKind, Result};
+use crate::files::private_dir;
 use crate::index::consume_queue::{
-    ConsumeQueue, IndexEntry, backfill, backfill_end, encode_with_fillers, restore, shortfall,
+    ConsumeQueue, IndexEntry, backfill, backfill_end, encode_with_fillers, origin, restore,
+    shortfall,
 };
 use crate::index::key_index::KeyKind;
 use crate::log::{EntryName, EntryState, Witness};
-use crate::record::MessageView;
+use crate::record::{MessageView, is_light_topic};
 
 /// What a queue has at an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,9 +128,38 @@ fn has_record(engine: &Engine, name: &EntryName, entry: IndexEntry) -> Result<bo
     })
 }
 
+/// Returns true if the file with an entry was deleted, but the root is still there.
+fn is_in_deleted_file(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> bool {
+    restore::has_vanished(queue, offset)
+        && engine.directories.drives().root_failure().is_none()
+        && matches!(engine.disk.stat(&private_dir(&engine.root)), Ok(Some(_)))
+}
+
+/// Suspects the entry at `offset` if its file was deleted. Returns true if it was.
+pub(crate) fn suspect_if_deleted(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> bool {
+    let is_deleted = is_in_deleted_file(engine, queue, offset);
+    if is_deleted {
+        let topic = queue.topic().to_owned();
+        engine.log.damage.suspect_entry(EntryName { topic, queue: queue.id(), offset });
+    }
+    is_deleted
+}
+
+/// Suspects the files of queues that were deleted. A mapping would hide that from a pass.
+pub(crate) fn suspect_deleted_files(engine: &Engine) {
+    for queue in engine.queues.all() {
+        for offset in restore::file_starts(&queue) {
+            suspect_if_deleted(engine, &queue, offset);
+        }
+    }
+}
+
 /// Returns true if a read cannot use the entry, and its record is not known to be the reason.
 pub(crate) fn is_damaged(engine: &Engine, name: &EntryName) -> bool {
     let Some(queue) = engine.queues.find(&name.topic, name.queue) else { return false };
+    if is_in_deleted_file(engine, &queue, name.offset) {
+        return true;
+    }
     let min = queue.bounds().min.get();
     if !queue.is_open() || name.offset < min.min(queue.entry_bounds().min.get()) {
         return false;
@@ -151,10 +182,16 @@ pub(crate) fn is_damaged(engine: &Engine, name: &EntryName) -> bool {
     }
 }
 
-/// Confirms or forgets the entries at which reads have failed.
+/// Confirms or forgets the entries at which reads or writes have failed.
 pub(crate) fn review_entries(engine: &Engine) {
     let damage = &engine.log.damage;
     let now_ms = engine.clock.steady_ms();
+    if engine.queues.has_failures() {
+        for ((topic, id), first) in shortfall::unwritten(&engine.queues) {
+            let Some(queue) = engine.queues.find(&topic, id) else { continue };
+            suspect_if_deleted(engine, &queue, first.offset.get());
+        }
+    }
     for (name, state) in damage.with_scrub(|scrub| scrub.entries.clone()) {
         // The scrub sets these pauses, because the entry may be in a bad sector.
         if matches!(state, EntryState::Damaged { due_ms } if now_ms < due_ms) {
@@ -197,7 +234,8 @@ pub(crate) fn suspect_expired_entries(engine: &Engine) {
     }
 }
 
-/// A damaged entry, with all others in its unreadable pages, and what the log has shown of them.
+/// A damaged entry, with all others in its unreadable pages or its deleted file, and what the log
+/// has shown of them.
 #[derive(Debug)]
 pub(crate) struct DamagedEntries {
     queue: Arc<ConsumeQueue>,
@@ -207,6 +245,8 @@ pub(crate) struct DamagedEntries {
     /// The part of the log between the valid entries around them.
     pub(crate) positions: Range<Position>,
     found: BTreeMap<u64, IndexEntry>,
+    /// The entry of the record at which `positions` end, if the search has come across it.
+    next: Option<IndexEntry>,
 }
 
 impl DamagedEntries {
@@ -228,18 +268,28 @@ impl DamagedEntries {
         let end = distances.find_map(|distance| valid_at(offsets.end - 1 + distance));
         let positions = start.unwrap_or(log.start)..end.unwrap_or(log.end);
         let queue = Arc::clone(&queue);
-        Ok(Some(Self { queue, offsets, indexed, positions, found: BTreeMap::new() }))
+        Ok(Some(Self { queue, offsets, indexed, positions, found: BTreeMap::new(), next: None }))
     }
 
-    /// Takes the entry of a valid record, if it is one of these.
+    /// Takes the entry of a valid record, if it is one of these. A later one ends `positions`:
+    /// otherwise each of many deleted files would cost the rest of the log.
     pub(crate) fn add(&mut self, engine: &Engine, view: &MessageView<'_>) {
+        let is_in_queue = (view.topic(), view.queue()) == (self.queue.topic(), self.queue.id());
+        if !is_in_queue || !view.has_index_entry() || view.position() < origin(&self.queue) {
+            return;
+        }
         let offset = view.queue_offset().get();
-        if self.offsets.contains(&offset)
-            && view.has_index_entry()
-            && (view.topic(), view.queue()) == (self.queue.topic(), self.queue.id())
-        {
-            let entry = IndexEntry::of(view, &engine.options.delay_levels);
+        let entry = IndexEntry::of(view, &engine.options.delay_levels);
+        // Without a checksum, an offset that continues no other one may be corrupt.
+        let follows = || offset.checked_sub(1).is_some_and(|last| self.found.contains_key(&last));
+        if self.offsets.contains(&offset) {
             self.found.entry(offset).or_insert(entry);
+        } else if offset >= self.offsets.end
+            && entry.position < self.positions.end
+            && (view.has_record_checksum() || follows())
+        {
+            self.positions.end = entry.position;
+            self.next = Some(entry);
         }
     }
 
@@ -253,13 +303,17 @@ impl DamagedEntries {
         if kept.any(|offset| !self.found.contains_key(&offset)) && self.may_lack_records(engine)
             || is_backfilling(engine)
             || engine.queues.is_batch_topic(queue.topic())
+            || is_light_topic(queue.topic())
         {
             return Ok(());
         }
-        let next = match queue.next_entry(offsets.end, self.indexed)? {
-            Some((_, next)) => next,
-            None => IndexEntry { position: self.positions.end, ..IndexEntry::FILLER },
+        let listed = match queue.next_entry(offsets.end, self.indexed) {
+            // The next file was deleted too.
+            Err(error) if error.kind() == ErrorKind::Offline => None,
+            outcome => outcome?.map(|(_, next)| next),
         };
+        let end = IndexEntry { position: self.positions.end, ..IndexEntry::FILLER };
+        let next = listed.or(self.next).unwrap_or(end);
         let entries = encode_with_fillers(&self.found, offsets, next, engine.options.segment_size)?;
         let indexing = engine.indexer.lock();
         engine.check_writable()?;

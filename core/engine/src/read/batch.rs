@@ -14,7 +14,7 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{Bounds, ConsumeQueue};
 use crate::log::{LogReader, Span};
-use crate::record::MessageView;
+use crate::record::{MessageView, is_light_topic};
 
 /// Limits for one read. The first message is returned regardless of its size.
 ///
@@ -439,11 +439,6 @@ const MAX_PREFETCHED_BYTES: u64 = 2 << 20;
 /// Where a record contains its queue and its queue offset.
 pub(super) const QUEUE: usize = 12;
 pub(super) const QUEUE_OFFSET: usize = 20;
-
-/// Returns true for RocketMQ's light queues, which refer to records of other topics.
-pub(crate) fn is_light_topic(topic: &str) -> bool {
-    topic.starts_with("%LMQ%")
-}
 
 /// Is serialized like a [`Slice`], without another copy.
 struct Bytes<'a>(&'a [u8]);

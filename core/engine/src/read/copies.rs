@@ -9,11 +9,9 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::Bounds;
 use crate::log::{DamageCause, confirm_damage};
-use crate::read::batch::{
-    Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, Stored, is_light_topic,
-};
+use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, Stored};
 use crate::read::queue::read_queue;
-use crate::record::{MOVED_TOPIC, Message, MessageView, record_bytes};
+use crate::record::{MOVED_TOPIC, Message, MessageView, is_light_topic, record_bytes};
 
 /// Returns false if the records of a topic's queues do not have the offsets at which they are read.
 #[must_use]

@@ -8,14 +8,15 @@ use crate::base::bytes;
 use crate::base::offsets::QueueOffset;
 use crate::disk::{is_device_error, is_out_of_resources};
 use crate::engine::Engine;
+use crate::engine::entries::suspect_if_deleted;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::QUEUES;
 use crate::index::consume_queue::{Bounds, ConsumeQueue, IndexEntry, check_backfilled};
-use crate::index::consume_queue::{end_of_placeholders, end_of_unused};
+use crate::index::consume_queue::{INDEX_ENTRY_BYTES, end_of_placeholders, end_of_unused};
 use crate::log::{DamageCause, DamagedRange, EntryName, FailedFile, LogReader, confirm_damage};
 use crate::options::OnDamage;
-use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, is_light_topic};
-use crate::record::{Content, MIN_RECORD_BYTES, classify};
+use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus};
+use crate::record::{Content, MIN_RECORD_BYTES, classify, is_light_topic};
 
 /// Reads a queue. The statuses are those of RocketMQ's `getMessage`.
 pub fn read_queue(
@@ -117,10 +118,11 @@ pub(super) fn read_with(
             return Ok(Batch::empty(engine, ReadStatus::TooSmall, queue.bounds().min, bounds));
         }
         Err(error) => {
-            // The scrub repairs a corrupt entry, but not its file.
-            if let Some(peers) = engine.log.damage.peers.get()
-                && !is_out_of_resources(&error)
+            // The scrub repairs a corrupt entry or a deleted file, but not an unusable one.
+            if !is_out_of_resources(&error)
                 && error.path().is_some_and(|path| path.starts_with(engine.root.join(QUEUES)))
+                && !is_file_deleted(engine, queue, &error)
+                && let Some(peers) = engine.log.damage.peers.get()
                 && (error.kind() != ErrorKind::Corrupt || engine.queues.has_bad_files())
             {
                 peers.add_failed(FailedFile::Queue(topic.to_owned(), queue.id(), batch.next));
@@ -147,6 +149,13 @@ fn suspect_entry(engine: &Engine, queue: &ConsumeQueue, offset: QueueOffset, err
         let name = EntryName { topic, queue: queue.id(), offset: offset.get() };
         engine.log.damage.suspect_entry(name);
     }
+}
+
+/// Returns true if the `error` of a read names the bytes of a file of `queue` that was deleted, and
+/// has that file repaired.
+fn is_file_deleted(engine: &Engine, queue: &ConsumeQueue, error: &Error) -> bool {
+    let Some(bytes) = error.range() else { return false };
+    suspect_if_deleted(engine, queue, bytes.start / INDEX_ENTRY_BYTES)
 }
 
 /// Returns the offset at which a caller can continue after the `error` of a read at `offset`, if

@@ -47,5 +47,5 @@ pub(crate) use properties::split_keys;
 pub(crate) use scan::{
     DLEDGER_PREFIX_BYTES, Search, claimed_size, classify_head, is_dledger_entry,
 };
-pub(crate) use topic::is_directory_name;
+pub(crate) use topic::{is_directory_name, is_light_topic};
 pub(crate) use view::{SIZE_PREFIX_BYTES, STORE_TIME_PREFIX_BYTES, check_size, store_ms_of};

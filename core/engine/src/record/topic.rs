@@ -70,6 +70,11 @@ fn bad_topic(topic: &str) -> Error {
     }
 }
 
+/// Returns true for RocketMQ's light queues, which refer to records of other topics.
+pub(crate) fn is_light_topic(topic: &str) -> bool {
+    topic.starts_with("%LMQ%")
+}
+
 /// Returns true if `topic` can be used as a directory name, as its consume queues require. Less
 /// strict than [`check_topic`]: a store of RocketMQ may contain topics that its
 /// broker rejects.

@@ -206,8 +206,10 @@ fn a_member_whose_segments_have_a_truncated_record_again_starts_again() {
 }
 
 #[test]
-fn a_leader_that_loses_a_file_while_it_runs_fetches_it_or_gives_up() {
-    for lost in [format!("consumequeue/{TOPIC}/0/{:020}", 0), format!("commitlog/{:020}", 4096)] {
+fn a_leader_that_loses_a_file_while_it_runs_replaces_it_or_gives_up() {
+    let queue = format!("consumequeue/{TOPIC}/0/{:020}", 0);
+    let segment = format!("commitlog/{:020}", 4096);
+    for (lost, is_obstructed) in [(&queue, false), (&queue, true), (&segment, false)] {
         let machines = group::<2>().map(|machine| machine.with(&[("max_maps", "4")]));
         let stores = machines.each_ref().map(Machine::open);
         elect(&stores[0], 1, &[&stores[1]]);
@@ -215,15 +217,17 @@ fn a_leader_that_loses_a_file_while_it_runs_fetches_it_or_gives_up() {
         drop(stores);
         let [leader, follower] = machines.each_ref().map(Machine::open);
         elect(&leader, 2, &[&follower]);
-        machines[0].disk.lose(&Path::new(ROOT).join(&lost));
-        if lost.starts_with("commitlog") {
+        let path = Path::new(ROOT).join(lost);
+        machines[0].disk.lose(&path);
+        if !is_obstructed {
             wait_for(&leader, |report| {
                 survivors(&leader).numbers.len() == 300
                     && report.can_lead
-                    && report.fetched_bytes > 0
+                    && (report.fetched_bytes > 0 || *lost == queue)
             });
             continue;
         }
+        machines[0].disk.make_dir(&path).unwrap();
         wait_for(&leader, |report| !survivors(&leader).errors.is_empty() && !report.can_lead);
         drop(leader);
 

@@ -486,7 +486,7 @@ impl Segment {
         if !is_missing {
             return error;
         }
-        if self.is_deleted.load(Ordering::Acquire) {
+        if self.is_deleted() {
             let gone = Error::new(ErrorKind::Gone, "retention deleted the segment");
             return gone.at(&self.path).with_limit(range.end);
         }
@@ -599,7 +599,7 @@ impl Segment {
             // A move renames its file, and a directory that is offline returns with its files.
             Presence::Elsewhere => !is_moving(&self.path) && self.exists().is_ok(),
         };
-        if is_lost && !self.is_moved() && !self.is_deleted.load(Ordering::Acquire) {
+        if is_lost && !self.is_moved() && !self.is_deleted() {
             return Err(vanished(&self.path));
         }
         Ok(())
@@ -641,9 +641,14 @@ impl Segment {
         self.unmap_if_unused();
     }
 
+    /// Returns true if the store has deleted the segment, or is doing so.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.is_deleted.load(Ordering::Acquire)
+    }
+
     /// Unmaps a segment that was deleted during a read, unless another reader holds the mapping.
     pub(crate) fn unmap_if_deleted(&self) {
-        if self.is_deleted.load(Ordering::Acquire) {
+        if self.is_deleted() {
             self.unmap_if_unused();
         }
     }

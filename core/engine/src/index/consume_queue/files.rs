@@ -571,6 +571,40 @@ impl EntryFiles {
         Ok(())
     }
 
+    /// Returns the file with the entry at `offset`, if another program has deleted it. A mapping
+    /// of it may still be readable. A read-only store cannot tell: the writer deletes files too.
+    pub(super) fn vanished_at(&self, offset: u64) -> Option<Arc<Segment>> {
+        let snapshot = self.snapshot();
+        let file = snapshot.find(Position::new(offset * INDEX_ENTRY_BYTES))?;
+        let is_missing = file.is_writable() && matches!(file.exists(), Ok(false));
+        (is_missing && !file.is_deleted()).then(|| Arc::clone(file))
+    }
+
+    /// Durably creates a file in the place of the `vanished` one. It begins with `entries`.
+    pub(super) fn recreate(&self, vanished: &Segment, entries: &[u8]) -> Result<()> {
+        let QueueStorage { disk, budget, .. } = &*self.storage;
+        disk.make_dir_unsynced(&self.dir)?;
+        store_dir_exists(disk.as_ref(), &self.dir, CREATED_DEPTH)?;
+        let file = disk.create(&self.dir, vanished.len_bytes())?;
+        file.write_at(0, entries)?;
+        file.sync()?;
+        let segment = Arc::new(Segment::created(disk, budget, vanished.location(), file));
+        segment.link()?;
+        segment.close_file();
+        self.state.write().segments.replace(&segment);
+        self.clear_cache();
+        if vanished.is_deleted() {
+            // Retention has passed it meanwhile, and would leave a hole after the new file.
+            return segment.remove_durably();
+        }
+        // The directories above it may be new too, up to the one that has all topics.
+        for dir in self.dir.ancestors().take(CREATED_DEPTH + 2) {
+            disk.sync_dir(dir)?;
+        }
+        segment.set_name_durable();
+        Ok(())
+    }
+
     /// Returns the offsets of all entries in the unreadable pages around the one at `offset`, or
     /// only that offset if it can be read.
     pub(super) fn unreadable_around(&self, offset: u64) -> Result<Range<u64>> {

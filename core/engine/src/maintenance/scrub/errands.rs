@@ -60,6 +60,9 @@ impl Search {
             damage.with_scrub(|scrub| scrub.entries.remove(&self.name));
             return None;
         }
+        if let Some(entries) = &self.entries {
+            self.remaining.end = entries.positions.end;
+        }
         let Some((_, part)) = first_part(&engine.log.reader(), &self.remaining) else {
             if let Some(entries) = self.entries.take() {
                 if let Err(error) = entries.rewrite(engine) {

@@ -10,7 +10,7 @@ use crate::base::sync::Mutex;
 use crate::engine::Engine;
 use crate::engine::background::{Next, Step, sleep};
 use crate::engine::damage::load_damage;
-use crate::engine::entries::suspect_expired_entries;
+use crate::engine::entries::{suspect_deleted_files, suspect_expired_entries};
 use crate::log::{MAX_PAUSE_MS, Pace, Pass, first_store_ms};
 
 /// The first pass begins when the log is older than this share of the interval. So a store that
@@ -219,6 +219,7 @@ impl Work {
             self.serves = scrub.requested;
         });
         suspect_expired_entries(engine);
+        suspect_deleted_files(engine);
         self.lanes = Lanes::default();
         self.lanes.add(&log.reader(), log.start()..log.flushed());
         let pass = self.pass.get_or_insert_default();

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use super::close_files;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::error::{Error, ErrorKind, Result};
+use crate::files::segment::Segment;
 use crate::index::consume_queue::{ConsumeQueue, INDEX_ENTRY_BYTES, IndexEntry, Queues};
 
 impl ConsumeQueue {
@@ -127,10 +128,28 @@ pub(crate) fn adopt_restored(queues: &Queues, queue: &ConsumeQueue, offsets: &Ra
     queue.lower_min(offsets.start);
 }
 
+/// Returns true if another program has deleted the file with the entry at `offset`.
+pub(crate) fn has_vanished(queue: &ConsumeQueue, offset: u64) -> bool {
+    queue.files.vanished_at(offset).is_some()
+}
+
+/// Returns the first offset of each file of a queue, if that is open.
+pub(crate) fn file_starts(queue: &ConsumeQueue) -> impl Iterator<Item = u64> + use<> {
+    let (first, end) = queue.files.covered();
+    (first..end).step_by((queue.files.file_len() / INDEX_ENTRY_BYTES) as usize)
+}
+
+fn offsets_of(file: &Segment) -> Range<u64> {
+    file.base().get() / INDEX_ENTRY_BYTES..file.end().get() / INDEX_ENTRY_BYTES
+}
+
 /// Returns the offsets of the entries that have to be written with the one at `offset`.
 pub(crate) fn damaged_around(queue: &ConsumeQueue, offset: u64) -> Result<Range<u64>> {
     queue.open()?;
-    queue.files.unreadable_around(offset)
+    match queue.files.vanished_at(offset) {
+        Some(file) => Ok(offsets_of(&file)),
+        None => queue.files.unreadable_around(offset),
+    }
 }
 
 /// Overwrites `offsets` durably with `entries`, which are the first of them. Returns false if the
@@ -147,7 +166,12 @@ pub(crate) fn overwrite(
         return Ok(false);
     }
     entries.truncate(written);
-    entries.resize(len(offsets.end), 0);
     queue.min_until.store(0, Ordering::Release);
+    if let Some(file) = queue.files.vanished_at(offsets.start)
+        && offsets_of(&file) == *offsets
+    {
+        return queue.files.recreate(&file, &entries).map(|()| true);
+    }
+    entries.resize(len(offsets.end), 0);
     queue.files.overwrite(offsets.start, &entries)
 }

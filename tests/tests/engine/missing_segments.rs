@@ -15,6 +15,9 @@ use spanlog_tests::small_store::{
     open_at, options, survivors, try_append,
 };
 
+use crate::active_disk::active_directory;
+use crate::known_faults::abandon;
+
 const MESSAGES: u32 = 45;
 
 const DIRS: [&str; 3] = ["/d0", "/d1", "/d2"];
@@ -426,5 +429,33 @@ fn a_segment_that_returns_torn_ends_the_log_and_undoes_no_change() {
         append(&store, count..MESSAGES);
         store.close().unwrap();
         check(&open(&disk, bare_options()).unwrap(), 0..MESSAGES);
+    }
+}
+
+/// Kills a store with 60 messages, of which the offset table has the `saved` ones, and flips a
+/// position in the last queue. Returns where the log continues without its last directory.
+pub fn abandoned_end(saved: u32, flipped: Option<u64>) -> Position {
+    let disk = Arc::new(MemDisk::new());
+    append(&open(&disk, options()).unwrap(), 0..saved);
+    let store = open(&disk, options()).unwrap();
+    append(&store, saved..60);
+    store.wait_indexed().unwrap();
+    let last = active_directory(&store);
+    let appended = store.watermarks().unwrap().appended;
+    let disk = Arc::new(disk.kill());
+    if let Some(offset) = flipped {
+        let queue = Path::new(ROOT).join(format!("consumequeue/{TOPIC}/2/{:020}", 0));
+        disk.flip(&queue, 20 * offset + 4, 0x10).unwrap();
+    }
+    forget_end(&disk);
+    let end = abandon(&disk, &last).watermarks().unwrap().appended;
+    assert!(appended <= end, "positions are assigned twice");
+    end
+}
+
+#[test]
+fn a_flipped_position_in_a_queue_does_not_move_the_end_of_the_log() {
+    for (saved, offset) in [(60, 0), (60, 18), (60, 19), (30, 9), (30, 17), (57, 18)] {
+        assert_eq!(abandoned_end(saved, Some(offset)), abandoned_end(saved, None), "{offset}");
     }
 }

@@ -13,10 +13,11 @@ use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    NOW_MS, ROOT, TOPIC, append, bare_options, files, forget_end, open, open_at, options,
+    NOW_MS, ROOT, TOPIC, append, bare_options, files, open, open_at, options,
 };
 
-use super::{abandon, active_directory, with_id};
+use super::{active_directory, with_id};
+use crate::missing_segments::abandoned_end;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const DAY_MS: i64 = 24 * 3600 * 1000;
@@ -100,23 +101,8 @@ fn a_flipped_bit_in_the_key_index_hides_no_message() {
 }
 
 #[test]
-fn a_flipped_position_in_a_queue_does_not_move_the_end_of_the_log() {
-    assert!(keeps_its_end(0) && keeps_its_end(17));
-    known_fault("corrupt-index-moves-the-end", keeps_its_end(19));
-}
-
-/// Returns true if a flipped position in one of 20 entries has no effect on an abandoned end.
-fn keeps_its_end(offset: u64) -> bool {
-    let disk = Arc::new(MemDisk::new());
-    let store = open(&disk, options()).unwrap();
-    append(&store, 0..60);
-    let last = active_directory(&store);
-    store.close().unwrap();
-    let (queue, _) = files(disk.as_ref(), &Path::new(ROOT).join("consumequeue")).remove(0);
-    disk.flip(&queue, 20 * offset + 4, 0x10).unwrap();
-    forget_end(&disk);
-    let end = abandon(&disk, &last).watermarks().unwrap().appended;
-    end.get() < 1 << 28
+fn a_flipped_position_after_the_last_checkpoint_does_not_move_the_end_of_the_log() {
+    known_fault("corrupt-index-moves-the-end", abandoned_end(30, Some(19)).get() < 1 << 28);
 }
 
 /// Seed 28004415.

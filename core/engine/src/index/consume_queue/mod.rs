@@ -42,7 +42,7 @@ pub(crate) use queue::{
 pub use queues::{Queues, needs_rebuild};
 pub(crate) use queues::{
     Unopened, add_corrupt, discard_files, file_bytes_before, find_min_until, find_origins,
-    is_valid_queue, restore_origins,
+    is_valid_queue, records_end_beyond, restore_origins,
 };
 pub use sizes::{Sizes, estimate_bytes, sum_bytes};
 pub use table::QueueRef;

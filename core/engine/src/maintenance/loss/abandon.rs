@@ -31,7 +31,8 @@ use crate::engine::torn::take_back_prefix;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
 use crate::files::segment::{Segment, SegmentList, SegmentLocation};
-use crate::index::consume_queue::IndexEntry;
+use crate::index::checkpoint::OffsetTable;
+use crate::index::consume_queue::{IndexEntry, records_end_beyond};
 use crate::log::{
     BadSectors, CopyError, CopyResult, DamageCause, LogState, MirrorGuard, Purpose, Scan,
     SegmentCopy, is_following,
@@ -500,7 +501,7 @@ fn missing_ranges(
     if engine.log.status.is(LogState::EndMissing) {
         let flushed = engine.log.saved.flushed();
         let len = engine.directories.segment_len();
-        let reached = engine.log.appended().max(flushed).max(engine.queues.records_end()?);
+        let reached = engine.log.appended().max(flushed).max(indexed_end(engine)?);
         // A killed process may have appended records that are not in any queue yet.
         let unindexed = if was_clean { 0 } else { len };
         end = end.max(Position::new(reached.get().next_multiple_of(len) + unindexed));
@@ -510,6 +511,15 @@ fn missing_ranges(
     // Without segments, the next open cannot tell where the log began.
     let start = if kept.is_empty() { Position::ZERO } else { engine.log.start() };
     Ok(SegmentList::new(kept).gaps_in(start..end))
+}
+
+/// Returns the end of the last record that an earlier process has indexed. Index entries have no
+/// checksums, so the offset table decides about the records that it covers.
+fn indexed_end(engine: &Engine) -> Result<Position> {
+    let Some(table) = OffsetTable::read(engine.disk.as_ref(), &engine.root)? else {
+        return engine.queues.records_end();
+    };
+    Ok(records_end_beyond(&engine.queues, &table.queues)?.max(table.position))
 }
 
 /// Returns the offset of each queue after the last one that it has assigned.

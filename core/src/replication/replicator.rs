@@ -9,7 +9,6 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::engine::background::spawn;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::log::Peers;
 use spanlog_engine::maintenance::heal::needs;
 
 use crate::replication::follow::follow_leader;
@@ -37,9 +36,7 @@ pub struct Replicator {
 impl Replicator {
     /// Starts to answer other nodes, if the store listens, and to heal the log.
     pub fn start(node: &Arc<Node>, network: Network) -> Result<Self> {
-        let peers =
-            if node.options().group.is_some() { Peers::of_group() } else { Peers::default() };
-        let peers = node.engine.log().raw().heal_from(peers);
+        let peers = node.engine.log().raw().heal_from();
         let lacks_records = !needs(&node.engine).is_empty();
         node.state.lock().lacks_records = lacks_records;
         scrub_if_short(&node.engine);

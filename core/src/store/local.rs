@@ -15,7 +15,7 @@ use spanlog_engine::engine::background::{
 use spanlog_engine::engine::losses::offline_gaps;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{ACKNOWLEDGED, LOCK, private_dir, with_remedy};
-use spanlog_engine::log::end_incomplete_segment;
+use spanlog_engine::log::begin_use;
 use spanlog_engine::maintenance::cleaner::{Cleaner, Hold, clean_step};
 use spanlog_engine::maintenance::loss::announce_losses;
 use spanlog_engine::maintenance::mover::{Mover, move_step};
@@ -215,7 +215,6 @@ impl LocalStore {
             refetch,
             &load,
         )?;
-        let was_clean = opened.recovery.was_clean;
         let store = Self::new(opened, disk, options);
         if options.replicates() && !options.read_only {
             store.engine.begin_change()?;
@@ -226,10 +225,7 @@ impl LocalStore {
             remove_stale_snapshot(&store.engine)?;
             store.engine.log().save_watermarks(false)?;
             store.engine.directories().reserve().refill();
-            // Not earlier: a follower has to be fenced, and the store must not count as closed.
-            if was_clean && let Err(error) = end_incomplete_segment(store.engine.log()) {
-                log::debug!("the segment without its first records continues for now: {error}");
-            }
+            begin_use(store.engine.log());
         }
         store.journal.bound_calls();
         announce_losses(&store.engine);

@@ -134,8 +134,6 @@ impl Trial<'_> {
 
     /// Appends the first messages. Returns the bytes that the log lacks already.
     fn begin(&mut self) -> Checked<u64> {
-        // A segment that has left a dead disk ends then: see `second-dead-disk-stops-appends`.
-        self.store.run(Task::Probe)?;
         self.store.run(Task::Checkpoint)?;
         self.append()?;
         self.missing_bytes()

@@ -35,6 +35,11 @@ pub fn active_directory(store: &Store) -> PathBuf {
     store.segments().unwrap().last().unwrap().path.parent().unwrap().to_owned()
 }
 
+/// Returns the directory that has the first segment now.
+pub fn first_directory(store: &Store) -> PathBuf {
+    store.segments().unwrap()[0].path.parent().unwrap().to_owned()
+}
+
 fn running(options: Options) -> (Machine, Store) {
     let machine = Machine::default();
     let store = machine.open(options);
@@ -166,9 +171,11 @@ fn a_prefix_of_many_fillers_returns() {
     die_and_append(&machine, &store);
 
     // This is what RocketMQ reads.
-    let path = store.segments().unwrap()[0].path.clone();
     let alone = Arc::new(MemDisk::new());
-    alone.write(Path::new(OLD_FILE), &machine.mem.read(&path).unwrap().unwrap());
+    for segment in store.segments().unwrap() {
+        let path = Path::new("/d0").join(segment.path.file_name().unwrap());
+        alone.write(&path, &machine.mem.read(&segment.path).unwrap().unwrap());
+    }
     check(&open(&alone, options().segment_size(16 << 20)).unwrap(), OLD..ALL);
 
     bring_back(&machine, &store);
@@ -192,6 +199,79 @@ fn a_second_disk_may_die_and_either_one_may_return_first() {
         assert!(store.losses().unwrap().iter().all(|loss| loss.is_offline));
         bring_back(&machine, &store);
         check_whole(&machine.mem, &store, 3 * ALL);
+    }
+}
+
+/// No probe runs in between.
+#[test]
+fn appends_continue_although_each_active_disk_dies_in_turn() {
+    for options in both_durabilities() {
+        for is_durable in [false, true] {
+            let (machine, store) = running(options.clone().directory("/d3"));
+            let mut dead = Vec::new();
+            for count in OLD..OLD + 3 {
+                dead.push(active_directory(&store));
+                machine.shut_down_all(&dead);
+                append(&store, count..count + 1);
+                if is_durable {
+                    store.flush().unwrap();
+                }
+            }
+            store.flush().unwrap();
+            bring_back(&machine, &store);
+            check_whole(&machine.mem, &store, OLD + 3);
+        }
+    }
+}
+
+/// It dies when the copy gets a durable name, or the next segment does. The copy has the cached
+/// records, some of which are durable.
+#[test]
+fn the_prefix_grows_if_the_second_disk_dies_before_the_copy_has_ended() {
+    for (passed_syncs, appends) in [(0, false), (0, true), (1, false), (1, true)] {
+        let (machine, store) = running(one_segment());
+        append(&store, OLD..OLD + 3);
+        machine.shut_down(Path::new("/d0"));
+        let mut sync = machine.disk.pause(Operation::SyncDir);
+        let count = if appends { ALL } else { OLD + 3 };
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                append(&store, OLD + 3..count);
+                store.flush().unwrap();
+            });
+            sync.wait();
+            for _ in 0..passed_syncs {
+                let next = machine.disk.pause(Operation::SyncDir);
+                sync.wait();
+                sync = next;
+                sync.wait();
+            }
+            machine.shut_down_all(&["/d0".into(), "/d1".into()]);
+            sync.wait();
+        });
+        assert_eq!(first_directory(&store), Path::new("/d2"));
+        assert_eq!(survivors(&store).numbers, Vec::from_iter(OLD..count));
+        // The second disk is not needed.
+        machine.shut_down(Path::new("/d1"));
+        machine.probe_after(&store, 60_000);
+        machine.probe_after(&store, 1000);
+        check(&store, 0..count);
+        bring_back(&machine, &store);
+        check_whole(&machine.mem, &store, count);
+    }
+}
+
+#[test]
+fn a_corrupt_durable_record_does_not_keep_appends_on_a_failing_disk() {
+    for options in both_durabilities() {
+        let (machine, store) = running(options);
+        machine.mem.flip(Path::new(OLD_FILE), 95, 1).unwrap();
+        machine.disk.kill_disk(Path::new("/d0"));
+        append(&store, OLD..ALL);
+        store.flush().unwrap();
+        assert_eq!(survivors(&store).numbers, Vec::from_iter(1..ALL));
+        bring_back(&machine, &store);
+        assert_eq!(survivors(&store).numbers, Vec::from_iter(1..ALL));
     }
 }
 
@@ -287,8 +367,9 @@ fn an_abandoned_prefix_is_reported_and_a_backup_restores_it() {
 
 #[test]
 fn the_removal_of_another_disk_does_not_abandon_the_prefix() {
-    let (machine, store) = after_death(one_segment());
-    let other = if active_directory(&store) == Path::new("/d1") { "/d2" } else { "/d1" };
+    let (machine, store) = after_death(one_segment().directory("/d3"));
+    let used = [first_directory(&store), active_directory(&store)];
+    let other = ["/d1", "/d2", "/d3"].into_iter().find(|dir| !used.contains(&dir.into())).unwrap();
     machine.shut_down_all(&["/d0".into(), other.into()]);
     store.remove_directory(other).unwrap();
     check_old_are_offline(&store);
@@ -385,10 +466,12 @@ fn one_corrupt_record_does_not_keep_the_others_offline() {
 /// The new file would stand for a copy that lacks a prefix itself.
 #[test]
 fn an_opening_without_the_copy_keeps_the_old_file() {
-    let (machine, store) = after_death(one_segment());
-    let holder = active_directory(&store);
+    let (machine, store) = running(one_segment());
+    append(&store, OLD..ALL);
+    machine.shut_down(Path::new("/d0"));
+    // A store that closes begins no further segment.
     store.close().unwrap();
-    machine.set_unmounted(Some(&holder));
+    machine.set_unmounted(Some(Path::new("/d1")));
     assert_eq!(open(&machine.disk, bare_options()).unwrap_err().kind(), ErrorKind::Offline);
     check_whole(&machine.mem, &open(&machine.mem, bare_options()).unwrap(), ALL);
 }
@@ -448,11 +531,9 @@ fn the_prefix_is_lost_once_one_missing_disk_is_removed_and_the_other_is_back() {
 /// Seed 898586346955. The opening could not read the marker.
 #[test]
 fn a_copy_that_was_missing_at_the_opening_returns_without_its_prefix() {
-    let (machine, store) = after_death(one_segment());
-    let holder = active_directory(&store);
-    store.set_role(&holder, Role::Retiring).unwrap();
-    machine.probe_after(&store, 1000);
-    store.append(&Message::new("other", 0, b"")).unwrap();
+    let (machine, store) = after_death(one_segment().directory("/d3"));
+    let holder = first_directory(&store);
+    assert_ne!(holder, active_directory(&store));
     store.close().unwrap();
     machine.shut_down_all(&["/d0".into(), holder]);
     let store = machine.open(bare_options());

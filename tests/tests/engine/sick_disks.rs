@@ -220,8 +220,15 @@ fn a_segment_that_cannot_be_read_is_copied_from_its_mapping() {
     check(&store, 0..100);
 }
 
-/// Neither the disk nor the cache has the segment, so the store is poisoned. The steps in its error
-/// have to work, also if the power fails between them.
+/// Makes the disks other than `dead` read-only, or writable again.
+fn set_others_read_only(machine: &Machine, dead: &Path, is_read_only: bool) {
+    for dir in DIRS.map(Path::new).into_iter().filter(|dir| *dir != dead) {
+        machine.mem.set_read_only(dir, is_read_only);
+    }
+}
+
+/// No other disk takes the segment just then, so the store is poisoned. Giving the dead one up has
+/// to work, also if the power fails before the store is reopened.
 #[test]
 fn a_poisoned_store_abandons_its_dead_disk() {
     for durability in [Durability::default(), Durability::Group] {
@@ -235,12 +242,16 @@ fn a_poisoned_store_abandons_its_dead_disk() {
             let dead = active(&store);
             machine.mem.corrupt(&segment.path, 0, &[0; 64]).unwrap();
             machine.disk.kill_disk(&dead);
+            // These appends flush.
+            set_others_read_only(&machine, &dead, durability == Durability::Group);
             let accepted = (50..50 + count).map_while(|n| small_store::try_append(&store, n).ok());
             let end = 50 + accepted.count() as u32;
+            set_others_read_only(&machine, &dead, true);
             store.flush().unwrap_err();
+            set_others_read_only(&machine, &dead, false);
+            machine.probe_after(&store, 60_000);
             let error = small_store::try_append(&store, 0).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Poisoned);
-            assert!(error.to_string().contains(&format!("remove {} --apply", dead.display())));
 
             store.remove_directory(&dead).unwrap();
             let mem =
@@ -276,7 +287,10 @@ fn an_interrupted_removal_in_a_poisoned_store_reuses_no_offset() {
         machine.mem.corrupt(&segment.path, 0, &[0; 64]).unwrap();
         machine.disk.kill_disk(&dead);
         let last = try_append(&store, 50).unwrap().queue_offset;
+        set_others_read_only(&machine, &dead, true);
         store.flush().unwrap_err();
+        set_others_read_only(&machine, &dead, false);
+        machine.probe_after(&store, 60_000);
 
         machine.disk.fail_from(calls);
         let outcome = store.remove_directory(&dead);

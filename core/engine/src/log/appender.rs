@@ -1,14 +1,15 @@
 //! [`Appender`], the holder of the append lock: makes room at the end of the log, and writes there.
 
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
 use crate::directory::{FreezeCheck, Limit, SegmentReserve};
-use crate::disk::{HEAD_BYTES, is_out_of_resources, ok_unless_exhausted};
+use crate::disk::{HEAD_BYTES, is_failed_write, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{MAPPED_BYTES, Segment};
+use crate::files::segment::{MAPPED_BYTES, Prefix, Segment};
 use crate::log::admission::{Allowance, SpacePressure};
 use crate::log::flush::{limit_unflushed, start_flush};
 use crate::log::tail::{Tail, WritePath, Writer};
@@ -158,6 +159,20 @@ impl<'a> Appender<'a> {
         if self.has_room(size) {
             return Ok(());
         }
+        if self.tail.should_end {
+            match self.end_incomplete_segment() {
+                Ok(()) => {}
+                // The segment moves again.
+                Err(error) if self.tail.stall.is_stalled() || has_failed(&segment, &error) => {
+                    return Err(error);
+                }
+                Err(error) => {
+                    self.tail.should_end = false;
+                    fix_prefix(self.log, self.end(), &error);
+                }
+            }
+            return self.grow_or_roll(size);
+        }
         let limit = self.log.directories.segment_limit();
         // Other records derive from messages that may have been accepted with a higher capacity.
         let most = if self.purpose == Purpose::Message { limit } else { segment.len_bytes() };
@@ -271,6 +286,19 @@ impl<'a> Appender<'a> {
         Ok(self.end())
     }
 
+    /// Ends the last segment if it lacks a prefix.
+    fn end_incomplete_segment(&mut self) -> Result<()> {
+        if self.log.snapshot().prefix_before(self.end()).is_some() {
+            // It must not take the room that is kept for other purposes.
+            let purpose = mem::replace(&mut self.purpose, Purpose::Padding);
+            let outcome = self.end_segment();
+            self.purpose = purpose;
+            outcome?;
+        }
+        self.tail.should_end = false;
+        Ok(())
+    }
+
     /// Creates the segment at `base`, pads the current one and continues in the new one.
     fn roll(&mut self, base: Position) -> Result<Arc<Segment>> {
         let log = self.log;
@@ -354,13 +382,59 @@ impl<'a> Appender<'a> {
         if self.log.saved.has_failed_anywhere(next.base()) {
             next.sync_name()?;
         }
+        // After a power failure, only this file shows that the log does not end on the dead disk.
+        if self.log.snapshot().prefix_before(self.end()).is_some() {
+            self.log.directories.drives().sync_name(next)?;
+        }
         self.log.ceilings.extend_to(next.end())?;
         self.tail.pad(&self.log.gauge, self.log.directories.drives())?;
         Ok(writer)
     }
 }
 
+/// Returns true if an append was refused because the open segment could not grow, and the space
+/// is reserved now.
+pub(crate) fn retry_growth(log: &Log) -> bool {
+    let tail = log.tail.lock();
+    let Some((segment, _)) = &tail.open else { return false };
+    let Some(end) = tail.refused else { return false };
+    let growing = Arc::clone(segment);
+    let from = tail.end;
+    log.directories.drives().call(segment.directory(), move || growing.grow(from, end)).is_ok()
+}
+
+/// Returns true if `error` shows that the disk of `segment` takes no more writes.
+fn has_failed(segment: &Segment, error: &Error) -> bool {
+    error.path() == Some(segment.path()) && is_failed_write(error)
+}
+
+/// Lets later records of the segment with the position `end` become durable, so that its prefix can
+/// no longer grow. `error` is the reason why that segment continues.
+fn fix_prefix(log: &Log, end: Position, error: &Error) {
+    log::debug!("the segment without its first records continues for now: {error}");
+    let mut segments = log.segments.write();
+    if let Some(prefix) = segments.prefix_before(end).cloned() {
+        segments.set_prefix(prefix.range.start, Some(Prefix { can_grow: false, ..prefix }));
+    }
+}
+
 impl Log {
+    /// Ends the last segment if it lacks a prefix, so that the next disk that dies can leave one of
+    /// its own. If that fails, the segment continues, and its prefix can no longer grow.
+    ///
+    /// # Errors
+    /// See [`Log::end_segment`].
+    pub(super) fn end_if_incomplete(&self) -> Result<()> {
+        let end = || {
+            let mut appender = Appender::new(self, Purpose::Padding)?;
+            while let Err(error) = appender.end_incomplete_segment() {
+                appender = appender.leave_disk(error)?;
+            }
+            Ok(())
+        };
+        end().inspect_err(|error| fix_prefix(self, self.appended(), error))
+    }
+
     /// Ends the current segment and returns the position at which the next one begins.
     ///
     /// # Errors
@@ -398,17 +472,6 @@ impl Log {
             appender = appender.leave_disk(error)?;
         }
         Ok(true)
-    }
-
-    /// Returns true if an append was refused because the open segment could not grow, and the space
-    /// is reserved now.
-    pub(crate) fn retry_growth(&self) -> bool {
-        let tail = self.tail.lock();
-        let Some((segment, _)) = &tail.open else { return false };
-        let Some(end) = tail.refused else { return false };
-        let growing = Arc::clone(segment);
-        let from = tail.end;
-        self.directories.drives().call(segment.directory(), move || growing.grow(from, end)).is_ok()
     }
 
     /// Creates the segment in which the log continues, if the last one ends before that position:

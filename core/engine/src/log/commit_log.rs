@@ -58,6 +58,8 @@ pub struct Log {
     pub(super) gaps_are_lost: AtomicBool,
     /// True for [`WritePath::Staged`]. It can only become false, with both locks held.
     pub(super) is_staged: AtomicBool,
+    /// False while the store is opened, and may still turn out to be a follower.
+    pub(super) is_in_use: AtomicBool,
     pub(crate) damage: Arc<DamageList>,
     /// Decides whether appends use the mapping.
     pub(crate) gauge: WriteGauge,
@@ -138,6 +140,7 @@ impl Log {
             suspect_tail: AtomicBool::new(recovered.has_untrusted_pages && recovered.flushed < end),
             gaps_are_lost: AtomicBool::new(recovered.gaps_are_lost),
             is_staged: AtomicBool::new(path == WritePath::Staged),
+            is_in_use: AtomicBool::new(false),
             damage: Arc::default(),
             throttle,
             prepare_notifier: Arc::default(),

@@ -1,6 +1,7 @@
 //! Keeps the end of the log off sick and draining directories, also if no flush has failed.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::disk::ok_unless_exhausted;
 use crate::error::{Error, ErrorKind, Result};
@@ -104,20 +105,23 @@ fn must_leave_read_only(log: &Log, segment: &Segment) -> bool {
     !segment.is_writable() && !is_mirror(segment) && written_from < segment.end()
 }
 
-/// Ends the last segment if it lacks a prefix. That causes a checkpoint, after which recovery does
-/// not need those records, and the next disk that dies can leave a prefix of its own.
-pub fn end_incomplete_segment(log: &Log) -> Result<()> {
-    let snapshot = log.snapshot();
-    if let Some(open) = snapshot.find(log.appended())
-        && snapshot.prefix_at(open.base()).is_some()
-    {
-        log.flush_to(log.end_segment(Purpose::Padding)?)?;
-        // After a power failure, only this file shows that the log does not end on the dead disk.
-        if let Some(next) = log.snapshot().last() {
-            log.directories.drives().sync_name(next)?;
-        }
+/// Ends the last segment durably if it lacks a prefix, unless another log decides where it ends.
+/// That causes a checkpoint, after which recovery does not need those records.
+pub(crate) fn end_incomplete_segment(log: &Log) -> Result<()> {
+    if is_following(log) || log.snapshot().prefix_before(log.appended()).is_none() {
+        return Ok(());
     }
-    Ok(())
+    log.end_if_incomplete()?;
+    log.flush_to(log.appended())
+}
+
+/// Lets failovers end segments from now on, and ends the one that the opening has left incomplete.
+/// Requires: a follower is fenced, and the store no longer counts as closed.
+pub fn begin_use(log: &Log) {
+    log.is_in_use.store(true, Ordering::Release);
+    if let Err(error) = end_incomplete_segment(log) {
+        log::debug!("cannot end a segment without its first records yet: {error}");
+    }
 }
 
 /// Moves the open segment off a slow disk, or has the next append end it. Filling it takes hours.

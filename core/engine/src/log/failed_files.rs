@@ -3,6 +3,7 @@
 //! Such a file gets a mark in the saved watermarks before it is replaced, so that recovery prefers
 //! any other file of the segment. The mark stays until the file is deleted.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -105,7 +106,7 @@ pub(super) fn remove_later(log: &Log, failed: &Segment) {
 /// no longer lacks it. Requires: the directories do not change meanwhile.
 pub(crate) fn complete_prefix(log: &Log, base: Position, old: &OldFile) -> Result<bool> {
     let awaited = awaited_files(log, base);
-    let is_complete = fill_prefix(log, base, |segment, prefix| {
+    let is_complete = fill_prefix(log, base..old.torn.end, |segment, prefix| {
         old.complete(&log.directories, segment, prefix)?;
         log.left_behind.keep_only(&old.torn);
         Ok(())
@@ -171,19 +172,19 @@ fn suspect_unreadable(log: &Log, old: &OldFile) {
     }
 }
 
-/// Has `write` put its prefix into the segment at `base`, and returns true, if the log lacks that.
+/// Has `write` put `range` into its segment, and returns true, if the segment lacks just that.
 pub(super) fn fill_prefix(
     log: &Log,
-    base: Position,
+    range: Range<Position>,
     write: impl FnOnce(&Arc<Segment>, &Prefix) -> Result<()>,
 ) -> Result<bool> {
+    let base = range.start;
     // A failover can move a segment that is not finished.
     let is_finished = base + log.directories.segment_len() <= log.flushed();
     let _flusher = if is_finished { None } else { Some(log.flusher()) };
     let snapshot = log.snapshot();
-    let Some((segment, prefix)) = snapshot.find(base).zip(snapshot.prefix_at(base)) else {
-        return Ok(false);
-    };
+    let prefix = snapshot.prefix_at(base).filter(|prefix| prefix.range.end <= range.end);
+    let Some((segment, prefix)) = snapshot.find(base).zip(prefix) else { return Ok(false) };
     write(segment, prefix)?;
     segment.count_rewrite();
     log.segments.write().set_prefix(base, None);

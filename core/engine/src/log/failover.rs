@@ -7,10 +7,12 @@
 //! meantime. It waits only while the last appended bytes are copied and the copy replaces the
 //! segment.
 //!
-//! Records that a dead disk no longer returns are left out: see `prefix.rs`.
+//! Records that a dead disk no longer returns are left out: see `prefix.rs`. Such a copy ends
+//! before any further record of it is durable. If its disk dies first, the same prefix grows.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::directory::Leaving;
@@ -23,7 +25,7 @@ use crate::log::failed_files::{self, ClearError};
 use crate::log::prefix::first_cached_record;
 use crate::log::tail::{Staged, Tail, Writer};
 use crate::log::writer::{reserved_writer, writer};
-use crate::log::{Log, LogState, MIN_FILLER_BYTES, is_replicated};
+use crate::log::{Log, LogState, MIN_FILLER_BYTES, Purpose, is_following, is_replicated};
 use crate::record::{PADDING_BYTES, padding};
 
 /// Why a segment that is not finished leaves its directory.
@@ -201,7 +203,7 @@ impl Failover<'_> {
             }
         }
         drop(tail);
-        let cached = source.call(move |segment| Ok(first_cached_record(segment, end)));
+        let cached = source.call(move |segment| Ok(first_cached_record(segment, base..end)));
         let least = (self.durable_end() + 1).max(base + MIN_FILLER_BYTES);
         let end = cached.unwrap_or_default().into_iter().chain([end]).find(|&end| least <= end)?;
         // Until the first flush after a crash, a mirror knows better than the watermark.
@@ -209,8 +211,21 @@ impl Failover<'_> {
         let mirrored = snapshot.mirrors_at(base).iter().map(|mirror| mirror.end().min(end));
         let inherited = log.mirrors.inherited_end.get().map(|&inherited| inherited.min(end));
         let known = mirrored.max().or(inherited).unwrap_or(base);
-        let durable_end = log.flushed().max(base).max(known);
-        Some(Prefix { durable_end, ..Prefix::offline(base..end, Some(segment.directory())) })
+        let durable_end = match &self.prefix {
+            Some(prefix) if !prefix.unflushed().is_empty() => prefix.durable_end,
+            _ => log.flushed().max(base).max(known),
+        };
+        Some(Prefix { durable_end, ..self.prefix_to(end) })
+    }
+
+    /// Returns the prefix that the copy lacks if its durable records before `end` are left out.
+    fn prefix_to(&self, end: Position) -> Prefix {
+        let Self { log, segment, .. } = *self;
+        let source = self.prefix.as_ref().map_or(Some(segment.directory()), |prefix| prefix.source);
+        let can_grow = log.is_in_use.load(Ordering::Acquire)
+            && !is_following(log)
+            && log.admit(Purpose::Message).is_ok();
+        Prefix { can_grow, ..Prefix::offline(segment.base()..end, source) }
     }
 
     /// Returns the last position at which the segment can have its padding. The copy gets one there
@@ -390,7 +405,7 @@ impl Failover<'_> {
     }
 
     /// Adds the durable records to `copy`, which has the later ones up to `end`, and verifies all.
-    /// Returns those that it has left out because their disk is dead or hangs.
+    /// Returns those that it has left out because their disk is dead or hangs, or one is corrupt.
     fn copy_durable(
         &self,
         source: &mut Leaving,
@@ -417,11 +432,14 @@ impl Failover<'_> {
             }
             outcome => return outcome.map(|()| self.unflushed.clone()),
         };
+        let corrupt = error.offset().filter(|_| error.kind() == ErrorKind::Corrupt);
+        let from = corrupt.map_or(base, |at| Position::new(at + 1).clamp(base, durable));
         // The search may find a record within the body of another one.
-        let cached = source.call(move |segment| Ok(first_cached_record(segment, durable)));
+        let cached = source.call(move |segment| Ok(first_cached_record(segment, from..durable)));
         let starts = cached.unwrap_or_default().into_iter().chain([durable]);
-        for start in starts.filter(|&start| base + MIN_FILLER_BYTES <= start) {
-            let prefix = Prefix::offline(base..start, Some(segment.directory()));
+        let least = self.prefix.as_ref().map_or(base + MIN_FILLER_BYTES, |one| one.range.end + 1);
+        for start in starts.filter(|&start| least <= start) {
+            let prefix = self.prefix_to(start);
             error = match copy_without(source, Some(&prefix)) {
                 Err(CopyError::Source(error)) => error,
                 outcome => return outcome.map(|()| Some(prefix)),
@@ -432,16 +450,12 @@ impl Failover<'_> {
 
     /// Returns true if the copy may lack records whose read has failed with `error`.
     fn may_omit(&self, error: &Error, reason: &MoveReason) -> bool {
-        // The system may drop a page that it has failed to write, and read the old content.
-        let is_dropped =
-            error.kind() == ErrorKind::Corrupt && error.offset() >= Some(self.durable_end().get());
-        (self.hangs() || error.kind() == ErrorKind::Io || is_dropped)
+        // The system may drop a page that it has failed to write, and read the old content. A
+        // durable record that is corrupt may be intact on the device.
+        (self.hangs() || matches!(error.kind(), ErrorKind::Io | ErrorKind::Corrupt))
             && !is_out_of_resources(error)
             && matches!(reason, MoveReason::Failed(_))
-            // A member of a group fetches them again.
-            && (!is_replicated(self.log)
-                || self.log.damage.peers.get().is_some_and(|peers| peers.are_group))
-            && self.prefix.is_none()
+            && self.prefix.as_ref().is_none_or(|prefix| prefix.can_grow && !prefix.is_lost())
             && self.log.flushed() < self.segment.end()
     }
 
@@ -461,9 +475,13 @@ impl Failover<'_> {
         copy.link()?;
         // It may have got its blocks as it was written.
         copy.set_allocated_bytes(copy.allocated_bytes().max(self.segment.allocated_bytes()));
-        if let Some(Prefix { range, .. }) = &omitted {
-            let path = self.segment.path().display();
-            log::error!("positions {}..{} are offline with {path}", range.start, range.end);
+        if let Some(Prefix { range, can_grow, .. }) = &omitted {
+            log::error!("positions {}..{} are offline with a failed disk", range.start, range.end);
+            // A write that hangs has to be repeated at the same position.
+            if *can_grow && copy.covers(tail.end) && !tail.stall.is_stalled() {
+                tail.should_end = true;
+                tail.limit = tail.end;
+            }
         }
         if let Some(prefix) = &self.unflushed {
             self.log.left_behind.add(prefix.unflushed());

@@ -107,12 +107,12 @@ fn lost_pages_never_count_as_durable() {
         let outcome = flush(&world, || world.disk.corrupt(failed, from, &[0; 512]).unwrap());
         let outcome =
             outcome.and_then(|()| world.log.flush_range(Position::ZERO..world.log.appended()));
-        assert_eq!(outcome.is_ok(), is_recovered, "{path:?} {from}: {outcome:?}");
-        // Unflushed records are left behind, but a corrupt durable one stops the copy.
-        let has_moved = from >= 600;
-        assert_eq!(world.log.status.poison_cause().is_none(), has_moved);
-        assert_eq!(world.log.flushed().get(), if has_moved { 2100 } else { 600 });
-        assert_eq!(is_on(&world, 0, "/d1"), has_moved);
+        assert_eq!(outcome.is_ok(), path == WritePath::Staged, "{path:?} {from}: {outcome:?}");
+        assert!(world.log.status.poison_cause().is_none());
+        assert_eq!(world.log.flushed().get(), 2100);
+        assert!(is_on(&world, 0, "/d1"));
+        // The corrupt records stay on their disk.
+        assert_eq!(world.log.snapshot().prefixes().is_empty(), is_recovered);
         if is_recovered {
             world.disk.lose(failed);
             assert_eq!(walk(&world.disk, 0).0, appended);

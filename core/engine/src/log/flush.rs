@@ -115,13 +115,15 @@ impl Log {
 impl Flusher<'_> {
     /// Makes everything durable that was appended before the call, or before `limit`, or only the
     /// oldest segment if its flush was started. A segment whose flush fails is moved to another
-    /// directory. For errors, see [`Log::flush_to`].
+    /// directory. If it leaves a prefix, it has to end first, and the call must be repeated. For
+    /// errors, see [`Log::flush_to`].
     pub(super) fn flush(&mut self, limit: Option<Position>) -> Result<()> {
         let log = self.log;
         // Checked with the lock held: a flush that failed in the meantime may have lost bytes.
         log.status.check_not(LogState::Poisoned)?;
         let started = end_of_started(log);
-        let end = started.or(limit.filter(|&limit| log.flushed() < limit));
+        let limit = limit.filter(|&limit| log.flushed() < limit && !awaits_padding(log, limit));
+        let end = started.or(limit);
         if end.is_none() {
             log.gauge.count_flush();
         }
@@ -159,11 +161,12 @@ impl Flusher<'_> {
             "only staged writes wait for a flush"
         );
         log.acks.offer(&staged, end);
-        if let Err(error) = self.flush_extent(Extent { end, staged: &staged }) {
-            log.tail.lock().restage(staged);
-            return Err(error);
-        }
+        let outcome = self.flush_extent(Extent { end, staged: &staged });
         let mut tail = log.tail.lock();
+        if outcome.is_err() || log.flushed() < end {
+            tail.restage(staged);
+            return outcome;
+        }
         tail.recycle(staged);
         tail.forget_unflushed(end);
         Ok(())
@@ -182,12 +185,15 @@ impl Flusher<'_> {
             log.status.check_not(LogState::Poisoned)?;
         }
         log.suspect_tail.store(false, Ordering::Relaxed);
-        while let Some(unreadable) = finish_mirrors(log, extent.end, extent.staged)? {
+        while !awaits_padding(log, extent.end) {
+            let Some(unreadable) = finish_mirrors(log, extent.end, extent.staged)? else {
+                log.ceilings.flush()?;
+                log.flushed.publish(extent.end);
+                log.acks.note_flushed();
+                break;
+            };
             fail_over(log, &unreadable.segment, extent, MoveReason::Failed(unreadable.cause))?;
         }
-        log.ceilings.flush()?;
-        log.flushed.publish(extent.end);
-        log.acks.note_flushed();
         Ok(())
     }
 
@@ -315,11 +321,20 @@ impl Flusher<'_> {
     }
 }
 
+/// Returns true if no flush may stop at `end`, because the prefix of its segment can still grow.
+fn awaits_padding(log: &Log, end: Position) -> bool {
+    log.segments.read().prefix_before(end).is_some_and(|prefix| prefix.can_grow)
+}
+
 fn wait_flushed(log: &Log, position: Position, limit: Option<Position>) -> Result<()> {
     let outcome = log.flushed.wait_or_run(position, || {
         if log.appended() < position {
             // The records were truncated since, which had flushed them first.
             return Err(None);
+        }
+        if awaits_padding(log, log.appended()) {
+            // After an error, the segment no longer waits for that.
+            drop(log.end_if_incomplete());
         }
         log.flusher().flush(limit).map_err(Some)
     });

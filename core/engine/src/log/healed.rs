@@ -118,7 +118,7 @@ pub(crate) fn replace_unfinished(
 pub(crate) fn replace_prefix(log: &Log, draft: &Arc<Segment>, end: Position) -> Result<bool> {
     let base = draft.base();
     let awaited = awaited_files(log, base);
-    let is_replaced = fill_prefix(log, base, |segment, prefix| {
+    let is_replaced = fill_prefix(log, base..end, |segment, prefix| {
         let mut read = |bytes| read_mapped(&log.directories, draft, bytes);
         copy_prefix(&log.directories, &mut read, segment, prefix, end..end)?;
         if !prefix.is_lost() {

@@ -25,7 +25,12 @@ struct Ranges {
 impl LeftBehind {
     /// Requires: `flushed` has not passed the start of `range`.
     pub(super) fn add(&self, range: Range<Position>) {
-        self.0.lock().all.push(range);
+        let all = &mut self.0.lock().all;
+        // Its prefix has grown.
+        if let Some(earlier) = all.iter_mut().rfind(|earlier| earlier.start == range.start) {
+            earlier.end = earlier.start;
+        }
+        all.push(range);
     }
 
     /// Notes that a range is back, except for its `torn` end.

@@ -69,7 +69,7 @@ mod writer;
 pub use admission::Purpose;
 pub use commit_log::Log;
 pub use damage::{DamageCause, DamageList, DamagedRange, decode_damage};
-pub use evacuate::end_incomplete_segment;
+pub use evacuate::begin_use;
 pub use examine::{confirm_damage, examine, is_damage_at};
 pub use fill::{can_fill, fill, save_bytes, save_file};
 pub use left_behind::LeftBehind;
@@ -84,13 +84,13 @@ pub use state::{LogState, Status};
 pub use tail::erase;
 pub use watermarks_file::WatermarksFile;
 
-pub(crate) use appender::Appender;
+pub(crate) use appender::{Appender, retry_growth};
 pub(crate) use ceilings::{Ceiling, WrittenBy};
 pub(crate) use commit_log::Recovered;
 pub(crate) use copy::{SegmentCopy, write_and_compare};
 pub(crate) use copy_error::{CopyError, CopyResult};
 pub(crate) use damage::{MAX_PAUSE_MS, REST_FACTOR, Witness};
-pub(crate) use evacuate::leave_slow_disk;
+pub(crate) use evacuate::{end_incomplete_segment, leave_slow_disk};
 pub(crate) use examine::{
     Effort, Passage, examine_with, first_store_ms, read_around, read_until_invalid,
 };

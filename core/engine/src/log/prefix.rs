@@ -29,16 +29,20 @@ const FILLER_BYTES: u64 = 2 << 20;
 /// A filler has only zeros between this many bytes at each of its ends.
 const FILLER_EDGE_BYTES: usize = 256;
 
-/// Returns the first record of `segment` from which its mapping has everything up to `end`.
-pub(super) fn first_cached_record(segment: &Arc<Segment>, end: Position) -> Option<Position> {
+/// Returns the first record in `range` from which the mapping of `segment` has the rest of it.
+pub(super) fn first_cached_record(
+    segment: &Arc<Segment>,
+    range: Range<Position>,
+) -> Option<Position> {
     let map = segment.map().ok()?;
-    let end = end - segment.base();
+    let start = range.start - segment.base();
+    let end = range.end - segment.base();
     let mut from = end;
     // Backward, because each page that a dead disk is asked for may take long.
-    while from > 0 && map.read(from - 1, &mut [0]).is_ok() {
+    while from > start && map.read(from - 1, &mut [0]).is_ok() {
         from = (from - 1) / PAGE_BYTES * PAGE_BYTES;
     }
-    search(segment, &chunks(from..end)).ok()?
+    search(segment, &chunks(from.max(start)..end)).ok()?
 }
 
 fn chunks(bytes: Range<u64>) -> Vec<Range<u64>> {

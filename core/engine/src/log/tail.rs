@@ -59,6 +59,9 @@ pub(super) struct Tail {
     /// The write of a padding was given up. No record may take its place, because another process
     /// may yet read it in the old file.
     pub(super) owes_padding: bool,
+    /// The open segment has just left a prefix, and ends before the next record if it can. The old
+    /// file may have the remains of a failed write at that position.
+    pub(super) should_end: bool,
 }
 
 /// The search for a directory that has space for the next write.
@@ -101,6 +104,7 @@ impl Tail {
             stall: Stall::None,
             freeze_check: FreezeCheck::default(),
             owes_padding: false,
+            should_end: false,
         }
     }
 

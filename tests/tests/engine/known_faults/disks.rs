@@ -6,12 +6,16 @@ use std::sync::Arc;
 use crate::bridges::{bridged, finish_jobs};
 use spanlog::config::Role;
 use spanlog::embedding::Task;
+use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
-use spanlog::{CursorOptions, ErrorKind, Message};
+use spanlog::repair::StoreCopy;
+use spanlog::{CursorOptions, Durability, ErrorKind, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, numbers, open, options};
+use spanlog_tests::small_store::{
+    ROOT, TOPIC, append, bare_options, fixed_clock, numbers, open, options,
+};
 
 use super::{active_directory, trim_all, with_id};
 
@@ -116,17 +120,30 @@ fn a_read_only_file_that_replaces_its_lost_copy_survives_a_power_failure() {
     known_fault("read-only-old-file-is-not-durable", found.is_ok_and(|found| found.contains(&1)));
 }
 
-/// No probe has ended the segment in between.
+/// The target of a backup stands for any log whose segments end where those of another one do.
 #[test]
-fn appends_continue_although_two_disks_die_under_one_segment() {
-    let machine = Machine::default();
-    let store = machine.open(options());
-    let message = Message::new(TOPIC, 0, b"paid");
+fn a_copy_continues_although_two_disks_die_under_one_segment() {
+    let machine = Machine::with_limits(Limits { step_bytes: 500, ..Limits::DEFAULT });
+    let source = bare_options().segment_size(32 << 10);
+    let source = Store::open_on(machine.mem.clone(), fixed_clock(), "/source", source).unwrap();
+    append(&source, 0..100);
+    let target = machine.open(options().segment_size(32 << 10).durability(Durability::Group));
+    let mut copy = StoreCopy::new(&source, &target).unwrap();
+    let mut copy_more = || -> spanlog::Result<()> {
+        let end = target.watermarks()?.appended + 5000;
+        while target.watermarks()?.appended < end {
+            copy.step()?.expect("the source has more");
+        }
+        Ok(())
+    };
     let mut dead = Vec::new();
     for _ in 0..2 {
-        store.append_durable(&message).unwrap();
-        dead.push(active_directory(&store));
+        copy_more().unwrap();
+        dead.push(active_directory(&target));
         machine.shut_down_all(&dead);
     }
-    known_fault("second-dead-disk-stops-appends", store.append_durable(&message).is_ok());
+    let outcome = copy_more();
+    known_fault("second-dead-disk-stops-a-follower", outcome.is_ok());
+    let error = outcome.unwrap_err().to_string();
+    assert!(error.contains(&format!("remove {} --apply", dead[1].display())), "{error}");
 }

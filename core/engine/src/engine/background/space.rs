@@ -20,7 +20,9 @@ use crate::files::{
     ACKNOWLEDGED, BLOCK_BYTES, JOURNAL, JOURNAL_SUCCESSOR, KEYS, QUEUES, private_dir,
 };
 use crate::index::consume_queue::{file_bytes_before, release};
-use crate::log::{Purpose, end_incomplete_segment, is_following, is_replicated, leave_slow_disk};
+use crate::log::{
+    Purpose, end_incomplete_segment, is_following, is_replicated, leave_slow_disk, retry_growth,
+};
 
 /// The longest time between two probes while a writer waits for space, in milliseconds.
 const REFUSED_PROBE_MS: u64 = 1000;
@@ -124,7 +126,7 @@ impl Engine {
         if let Some(needed) = directories.space().needed()
             && !directories.is_full()
             && !self.log.acks.has_full_followers()
-            && (needed <= end || self.log.retry_growth() || directories.preallocate(end).is_ok())
+            && (needed <= end || retry_growth(&self.log) || directories.preallocate(end).is_ok())
         {
             directories.space().set();
         }

@@ -55,6 +55,14 @@ impl SegmentList {
         self.prefixes().iter().find(|prefix| prefix.range.contains(&position))
     }
 
+    /// Returns the prefix that the segment with `position` lacks, unless it begins there.
+    pub(crate) fn prefix_before(&self, position: Position) -> Option<&Prefix> {
+        if self.prefixes().is_empty() {
+            return None;
+        }
+        self.prefix_at(self.find(position).filter(|segment| segment.base() < position)?.base())
+    }
+
     /// Returns the end of a prefix, if `position` is among its records that were never flushed.
     /// Invalid bytes there are torn, and not corrupt.
     #[inline]

@@ -27,6 +27,9 @@ pub(crate) struct Prefix {
     pub(crate) state: PrefixState,
     /// The marker cannot be read, so the old file may never have had the last of these records.
     pub(crate) is_inferred: bool,
+    /// The old file has all durable records of the segment, also the later ones. So the prefix can
+    /// take those too if the disk of the copy dies. No flush may end within such a segment.
+    pub(crate) can_grow: bool,
 }
 
 /// Whether the records of a [`Prefix`] can be read.
@@ -49,6 +52,7 @@ impl Prefix {
             source,
             state: PrefixState::Offline,
             is_inferred: false,
+            can_grow: false,
         }
     }
 

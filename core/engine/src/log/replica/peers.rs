@@ -22,8 +22,6 @@ pub enum FailedFile {
 /// That link. Thread-safe.
 #[derive(Debug, Default)]
 pub struct Peers {
-    /// The store is a member of a group, whose other nodes can be expected to answer.
-    pub(crate) are_group: bool,
     failed: Mutex<BTreeSet<FailedFile>>,
     were_asked_in_vain: AtomicBool,
     /// Notified when there may be something to heal.
@@ -31,12 +29,6 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Returns the link of a member of a group.
-    #[must_use]
-    pub fn of_group() -> Self {
-        Self { are_group: true, ..Self::default() }
-    }
-
     pub(crate) fn add_failed(&self, file: FailedFile) {
         let mut failed = self.failed.lock();
         if failed.len() < MAX_FILES {

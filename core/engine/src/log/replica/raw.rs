@@ -54,8 +54,8 @@ impl RawLog<'_> {
 
     /// Announces that the caller heals the log from other nodes.
     #[must_use]
-    pub fn heal_from(&self, peers: Peers) -> Arc<Peers> {
-        Arc::clone(self.log.damage.peers.get_or_init(|| Arc::new(peers)))
+    pub fn heal_from(&self) -> Arc<Peers> {
+        Arc::clone(self.log.damage.peers.get_or_init(Arc::default))
     }
 
     /// Wakes that caller, if there is one.

@@ -217,9 +217,7 @@ impl Healer<'_> {
             take_step(engine)?;
         }
         index_skipped(engine);
-        if !is_following {
-            end_incomplete_segment(log)?;
-        }
+        end_incomplete_segment(log)?;
         require_no_bridge(engine, &self.lost)?;
         engine.flush_and_index_to(log.acknowledged_end())?;
         let _change = engine.directories.begin_change()?;

@@ -111,12 +111,8 @@ impl LocalStore {
     pub(super) fn known_losses(&self) -> Result<Vec<Loss>> {
         let engine = &self.engine;
         // The queues tell the messages, and no thread would add the latest ones to them.
-        let drives = engine.directories().drives();
-        let snapshot = engine.log().snapshot();
-        let unindexed = snapshot.overlapping(engine.indexed()..engine.log().appended());
         if !engine.options().background
-            && drives.root_failure().is_none()
-            && !unindexed.iter().any(|segment| drives.hangs(segment.directory()))
+            && engine.directories().drives().root_failure().is_none()
             && !offline_positions(engine).is_empty()
         {
             engine.index_if_possible();

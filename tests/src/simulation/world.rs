@@ -576,6 +576,7 @@ fn random_limits(rng: &mut Rng) -> Limits {
     }
     if later.u32(..3) == 0 {
         limits.pending_records = later.usize(..6);
+        limits.pending_bytes = limits.pending_records * 4000;
     }
     if later.bool() {
         limits.rebuilt_entries = later.usize(..12);

@@ -270,7 +270,8 @@ fn an_emptied_queue_continues_after_reserved_offsets_without_a_hole() {
 /// again when the failed step was repeated.
 #[test]
 fn indexing_that_fails_again_and_again_reuses_no_offset() {
-    let machine = Machine::with_limits(Limits { pending_records: 0, ..Limits::DEFAULT });
+    let limits = Limits { pending_records: 0, pending_bytes: 0, ..Limits::DEFAULT };
+    let machine = Machine::with_limits(limits);
     let store = machine.open(options());
     let quiet = Message::new("quiet", 0, b"rare");
     store.append(&quiet).unwrap();

@@ -1,16 +1,18 @@
 //! Messages that are appended and not indexed yet, above all if their disk dies in between. Nothing
 //! may take the end of the index for the end of a queue.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use spanlog::internal::{Limits, read_next};
+use spanlog::internal::{Limits, append_log, read_next};
 use spanlog::jobs::{JobState, Seek};
 use spanlog::read::{Boundary, KeyQuery, TagFilter};
-use spanlog::{Cursor, CursorOptions, Error, Message, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::Conditions;
-use spanlog_tests::known_faults::known_fault;
+use spanlog::{
+    Cursor, CursorOptions, Durability, Error, Message, Position, QueueOffset, ReadLimits, Store,
+};
+use spanlog_tests::fault_disk::{Conditions, Operation};
 use spanlog_tests::machine::Machine;
+use spanlog_tests::scheduler::Delay;
 use spanlog_tests::small_store::{self, NOW_MS, TOPIC};
 
 /// Two of them fill a segment.
@@ -25,9 +27,14 @@ fn last_segment(store: &Store) -> PathBuf {
 }
 
 /// Returns a machine whose stores keep the metadata of so many records for the index step. With 0,
-/// it reads all of them from the log, like that of a follower or of a process without memory.
+/// they are like a process that has no memory for that list.
 fn with_pending(pending_records: usize) -> Machine {
     Machine::with_limits(Limits { pending_records, ..Limits::DEFAULT })
+}
+
+/// Returns one whose index step reads all records from the log, as after it has stopped for long.
+fn without_pending() -> Machine {
+    Machine::with_limits(Limits { pending_records: 0, pending_bytes: 0, ..Limits::DEFAULT })
 }
 
 /// A store with three segments that are not indexed. The disk of the second one is dead. Queue 0
@@ -44,7 +51,7 @@ impl Stuck {
     const AT: QueueOffset = QueueOffset::new(2);
 
     fn new() -> Self {
-        Self::on(with_pending(0))
+        Self::on(without_pending())
     }
 
     fn on(machine: Machine) -> Self {
@@ -103,7 +110,7 @@ fn calls_succeed_if_their_answers_do_not_depend_on_the_unindexed_messages() {
 /// Also if the appends are too far ahead of the index step.
 #[test]
 fn the_messages_after_a_dead_disk_are_readable() {
-    for pending_records in [1, 2, 3, 100] {
+    for pending_records in [0, 1, 2, 3, 100] {
         let stuck = Stuck::on(with_pending(pending_records));
         assert_eq!(stuck.store.read(TOPIC, 0, Stuck::AT, ReadLimits::new()).unwrap().len(), 2);
         assert_eq!(stuck.work().unwrap(), 4);
@@ -115,12 +122,49 @@ fn the_messages_after_a_dead_disk_are_readable() {
     }
 }
 
+/// The disk of the second segment dies while the third one is flushed.
 #[test]
 fn copied_messages_after_a_dead_disk_are_readable() {
-    let stuck = Stuck::new();
+    let source = Machine::default().open(small_store::options());
+    for queue in [0, 0, 1, 1, 0, 0] {
+        append(&source, queue);
+    }
+    let mut log = Vec::new();
+    while (log.len() as u64) < source.watermarks().unwrap().appended.get() {
+        log.extend(source.read_log(Position::new(log.len() as u64), 4096).unwrap());
+    }
+    let machine = Machine::default();
+    let store = machine.open(small_store::options().durability(Durability::Group));
+    let mut flush = machine.disk.pause(Operation::Sync);
+    std::thread::scope(|scope| {
+        scope.spawn(|| append_log(&store, Position::ZERO, &log).unwrap());
+        flush.wait();
+        for _ in 0..2 {
+            let next = machine.disk.pause(Operation::Sync);
+            flush.wait();
+            flush = next;
+            flush.wait();
+        }
+        machine.shut_down(Path::new("/d1"));
+        flush.wait();
+    });
+    machine.probe_after(&store, 60_000);
+    assert_eq!(store.read(TOPIC, 0, Stuck::AT, ReadLimits::new()).unwrap().len(), 2);
+    assert_eq!(store.bounds(TOPIC, 1).unwrap().unwrap().max.get(), 2);
+    let losses = store.losses().unwrap();
+    assert_eq!((losses[0].is_offline, losses[0].messages), (true, 2));
+}
+
+#[test]
+fn the_report_of_a_dead_disk_counts_its_unindexed_messages_while_another_one_hangs() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let stuck = Stuck::on(machine);
+    scheduler.set_delay(Some(Delay::Frozen("/d0".into())));
     stuck.machine.probe_after(&stuck.store, 60_000);
-    let outcome = stuck.store.read(TOPIC, 0, Stuck::AT, ReadLimits::new());
-    known_fault("dead-disk-stops-indexing-of-copies", outcome.is_ok());
+    let losses = stuck.store.losses().unwrap();
+    scheduler.set_delay(None);
+    assert_eq!((losses[0].is_offline, losses[0].messages), (true, 2));
 }
 
 #[test]
@@ -154,7 +198,7 @@ fn a_cursor_reports_the_jobs_that_cannot_be_indexed() {
 /// was deleted by that plan if its sector could be read again.
 #[test]
 fn a_segment_that_cannot_be_indexed_is_not_dated_by_a_later_record() {
-    let machine = with_pending(0);
+    let machine = without_pending();
     let store = machine.open(small_store::options());
     append(&store, 0);
     append(&store, 0);
@@ -172,7 +216,7 @@ fn a_segment_that_cannot_be_indexed_is_not_dated_by_a_later_record() {
 /// The sector may be readable again when the plan is carried out.
 #[test]
 fn a_cursor_holds_the_jobs_that_cannot_be_indexed() {
-    let machine = with_pending(0);
+    let machine = without_pending();
     let store = machine.open(small_store::options());
     let _cursor = store.cursor(TOPIC, "team", CursorOptions::new()).unwrap();
     append(&store, 0);

@@ -20,6 +20,8 @@ pub struct Limits {
     pub recent_ids: usize,
     /// Number of records whose metadata waits for the index step.
     pub pending_records: usize,
+    /// Bytes of other records that wait for it in memory, if the store has several disks.
+    pub pending_bytes: usize,
     /// Bytes of the log that one step of a move, a backup, a restore or a verification reads.
     pub step_bytes: u64,
     /// Bytes of the log after which it gets a checkpoint, from which a new root continues.
@@ -54,6 +56,7 @@ impl Limits {
         recent_ids: 250_000,
         // They take 8 MiB with their hashes.
         pending_records: 1 << 17,
+        pending_bytes: 64 << 20,
         step_bytes: 8 << 20,
         // A disk reads them in about a second.
         replay_bytes: 256 << 20,

@@ -11,12 +11,13 @@
 use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
-use std::{ptr, slice};
+use std::{mem, ptr, slice};
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::hash::java_hash;
 use crate::base::offsets::{Position, QueueOffset};
+use crate::disk::reserve_memory;
 use crate::engine::Engine;
 use crate::engine::background::{PREPARE_STEP_BYTES, limit_new_queues};
 use crate::engine::ceilings::raise_ceiling;
@@ -392,7 +393,7 @@ pub fn append_record(engine: &Engine, view: &MessageView<'_>) -> Result<()> {
     if view.has_index_entry() {
         queue.advance((queue_offset + 1).saturating_sub(queue.next()));
     }
-    appender.publish();
+    publish_copied(engine, appender, bytes);
     Ok(())
 }
 
@@ -407,11 +408,17 @@ pub fn append_at(
     records: &[u8],
     purpose: Purpose,
 ) -> Result<()> {
+    let mut kept = Vec::new();
+    if engine.directories.drives().has_several() {
+        reserve_memory(&mut kept, records.len())?;
+        kept.extend_from_slice(records);
+    }
     let mut appender = Appender::new(&engine.log, purpose)?;
     if !appender.has_room(records.len() as u64) {
         appender = limit_unindexed(engine, appender, purpose)?;
     }
-    appender.append_at(position, records)
+    publish_copied(engine, appender.write_copied(position, records)?, kept);
+    Ok(())
 }
 
 /// Sets the tag codes of records in RocketMQ's delay topic, which follow from their store times.
@@ -426,14 +433,31 @@ fn set_delivery_times(engine: &Engine, draft: &mut Draft) {
     }
 }
 
-/// Publishes records that are too far ahead of the index step. It would have to read them from
-/// their disk, so a store that can outlive that disk catches up first.
-#[cold]
-fn publish_excess(engine: &Engine, appender: Appender<'_>, draft: &Draft) {
-    let is_added = engine.directories.drives().has_several()
-        && engine.indexer.pending.add_excess(&draft.records, &draft.hashes);
+/// Publishes records whose metadata the index step does not get. It would have to read them from
+/// their disk, so a store that can outlive that disk keeps the `bytes` that begin with them.
+/// Returns true if it does.
+fn publish_unlisted(engine: &Engine, appender: Appender<'_>, bytes: Vec<u8>) -> bool {
+    let is_kept = !bytes.is_empty()
+        && engine.directories.drives().has_several()
+        && engine.indexer.pending.keep(engine.log.appended()..appender.end(), bytes);
     appender.publish();
-    if is_added {
+    is_kept
+}
+
+/// Publishes the records of another log, and catches up if the index step is far behind.
+fn publish_copied(engine: &Engine, appender: Appender<'_>, bytes: Vec<u8>) {
+    if publish_unlisted(engine, appender, bytes) && engine.indexer.pending.keeps_much() {
+        engine.index_if_possible();
+    }
+}
+
+/// Publishes records that do not fit in the list of the index step, and then makes room there.
+#[cold]
+fn publish_excess(engine: &Engine, appender: Appender<'_>, draft: &mut Draft) {
+    // A copy might need memory that the process does not have.
+    let is_needed = engine.directories.drives().has_several();
+    let bytes = if is_needed { mem::take(&mut draft.bytes) } else { Vec::new() };
+    if publish_unlisted(engine, appender, bytes) {
         engine.index_if_possible();
     }
 }

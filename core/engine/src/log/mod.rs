@@ -113,5 +113,5 @@ pub(crate) use scrubbed::{EntryName, EntryState, sum_lengths};
 pub(crate) use seal::{Sealed, seal, seal_copy};
 pub(crate) use sectors::{SPOILED_HEAD, Sectors, list_bases};
 pub(crate) use tail::WritePath;
-pub(crate) use walk::{Chunk, corrupt_at, walk_chunk_in};
+pub(crate) use walk::{Chunk, corrupt_at, walk_chunk_in, walk_records};
 pub use walk::{skipped_sectors, walk_working_disks};

@@ -238,7 +238,7 @@ fn pass_bad_sectors(
 }
 
 /// Visits records up to the first byte that does not belong to a whole one.
-fn walk_records(
+pub(crate) fn walk_records(
     bytes: &[u8],
     start: Position,
     segment_end: Position,

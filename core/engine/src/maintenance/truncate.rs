@@ -31,6 +31,7 @@ pub fn truncate(engine: &Engine, end: Position) -> Result<()> {
     }
     let mut indexing = engine.indexer.lock();
     indexing.discard_pending(&engine.indexer.pending);
+    engine.indexer.pending.drop_kept_from(end);
     log.raw().truncate(end)?;
     log.raw().clear_damage(&(end..Position::MAX_STORED));
     // The records that stay take their offsets again when they are indexed.

@@ -18,7 +18,7 @@ use crate::engine::background::{Next, Step};
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::ConsumeQueue;
 use crate::index::indexer::STEP_RECORDS;
-use crate::log::LogState;
+use crate::log::{LogState, walk_chunk_in};
 use crate::options::OnDamage;
 
 /// Batches per step that are added to the key index while no consume queue is behind.
@@ -210,24 +210,29 @@ fn index_batch(engine: &Engine) -> Result<()> {
             position = lost.end.min(reader.end());
             continue;
         }
-        let chunk = match indexing.index_pending(pending, queues, keys, &reader, position) {
-            Some(chunk) => chunk,
-            None => match indexable(engine, position).and_then(|range| {
-                indexing.index_from_log(&engine.log, queues, keys, &reader, range)
-            }) {
-                Ok(chunk) => chunk,
-                Err(error) => {
-                    // The records before it still become readable.
-                    outcome = Err(error);
-                    break;
-                }
-            },
+        let known = indexing
+            .index_pending(pending, queues, keys, &reader, position)
+            .or_else(|| indexing.index_kept(pending, queues, keys, &reader, position));
+        let indexed = match known {
+            Some(chunk) => Ok(chunk),
+            None => indexing.index_chunk(queues, keys, &reader, position, |visit| {
+                walk_chunk_in(&engine.log, indexable(engine, position)?, visit)
+            }),
+        };
+        let chunk = match indexed {
+            Ok(chunk) => chunk,
+            Err(error) => {
+                // The records before it still become readable.
+                outcome = Err(error);
+                break;
+            }
         };
         debug_assert!(chunk.end >= position, "the log is indexed in order");
         position = chunk.end;
         records += chunk.records;
         last = chunk.last.or(last);
     }
+    pending.drop_kept_before(position);
     let limit = engine.entry_limit();
     let large = queues.make_visible();
     if !large.is_empty() && BoundedRoot::check(&engine.directories).is_ok() {
@@ -242,9 +247,16 @@ fn index_batch(engine: &Engine) -> Result<()> {
 }
 
 /// Returns what may be indexed from `position` on by reading it. A node stops at known damage:
-/// the copy that will replace a record may have another queue or offset.
+/// the copy that will replace a record may have another queue or offset. No disk that hangs is
+/// read, because all readers would wait for the index lock.
 fn indexable(engine: &Engine, position: Position) -> Result<Range<Position>> {
     let log = &engine.log;
+    if let Some((file, _)) = log.snapshot().file_at(position)
+        && engine.directories.drives().hangs(file.directory())
+    {
+        let text = "the disk with the next records to index does not answer";
+        return Err(Error::new(ErrorKind::Offline, text).at(file.path()));
+    }
     let awaits_copies = log.acks.are_required() && engine.options.on_damage != OnDamage::Skip;
     match log.damage.first_from(position).filter(|_| awaits_copies) {
         None => Ok(position..Position::MAX_STORED),

@@ -9,9 +9,9 @@ use crate::disk::is_device_error;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry, Queues};
 use crate::index::indexer::backlog::{Backlog, RecordKeys};
-use crate::index::indexer::pending::{Pending, RecordInfo};
+use crate::index::indexer::pending::{Kept, Pending, RecordInfo};
 use crate::index::key_index::{KeyIndex, KeyWriter, hash_record};
-use crate::log::{Chunk, DamageCause, DamagedRange, Log, LogReader, read_around, walk_chunk_in};
+use crate::log::{Chunk, DamageCause, DamagedRange, Log, LogReader, read_around, walk_records};
 use crate::record::MessageView;
 
 /// Records per step: enough to spread its fixed cost, and few enough not to delay a waiting
@@ -173,21 +173,39 @@ impl Indexing {
         }
     }
 
-    /// Indexes the first chunk of `range` by reading it.
-    pub(crate) fn index_from_log(
+    /// Indexes the kept records from `position` on, up to the end of `reader`. Returns `None` if
+    /// there are none.
+    pub(crate) fn index_kept(
         &mut self,
-        log: &Log,
+        pending: &Pending,
         queues: &Queues,
         keys: &KeyIndex,
         reader: &LogReader,
-        range: Range<Position>,
+        position: Position,
+    ) -> Option<Chunk> {
+        let Kept { positions, bytes } = pending.kept_at(position)?;
+        let end = positions.end.min(reader.end());
+        let records = &bytes[(position - positions.start) as usize..][..(end - position) as usize];
+        let indexed = self.index_chunk(queues, keys, reader, position, |visit| {
+            Ok(walk_records(records, position, Position::MAX_STORED, visit))
+        });
+        indexed.ok().filter(|chunk| position < chunk.end)
+    }
+
+    /// Indexes the chunk at `position`, whose records `walk` visits.
+    pub(crate) fn index_chunk(
+        &mut self,
+        queues: &Queues,
+        keys: &KeyIndex,
+        reader: &LogReader,
+        position: Position,
+        walk: impl FnOnce(&mut dyn FnMut(&MessageView<'_>)) -> Result<Chunk>,
     ) -> Result<Chunk> {
-        let position = range.start;
         let is_writable = keys.is_writable();
         let backlog = &mut self.backlog;
         let hashes = &mut self.hashes;
         let mut end = position;
-        let chunk = walk_chunk_in(log, range, &mut |view| {
+        let chunk = walk(&mut |view| {
             queues.apply(view);
             if is_writable {
                 backlog.push_view(view, hashes);

@@ -40,7 +40,7 @@ impl Indexer {
         Self {
             indexed: Watermark::new(indexed),
             last: Mutex::new(last),
-            pending: Pending::new(limits.pending_records),
+            pending: Pending::new(limits.pending_records, limits.pending_bytes),
             state: Mutex::default(),
         }
     }

@@ -263,16 +263,15 @@ impl RawLog<'_> {
 
 impl Appender<'_> {
     /// Appends valid `records` of another log at `position`. They leave room for a padding in their
-    /// segment, so no segment ends early.
+    /// segment, so no segment ends early. The caller has to publish them.
     ///
     /// # Errors
     /// `Invalid` if the log does not end at `position`; otherwise see [`Log::end_segment`].
-    pub(crate) fn append_at(mut self, position: Position, records: &[u8]) -> Result<()> {
+    pub(crate) fn write_copied(mut self, position: Position, records: &[u8]) -> Result<Self> {
         while let Err(error) = self.write_at(position, records) {
             self = self.leave_disk(error)?;
         }
-        self.publish();
-        Ok(())
+        Ok(self)
     }
 
     fn write_at(&mut self, position: Position, records: &[u8]) -> Result<()> {

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::config::{Redundancy, Role};
+use spanlog::config::Redundancy;
 use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::report::SegmentReport;
 use spanlog::{Error, ErrorKind, Options, ReadLimits};
@@ -156,16 +156,12 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
     let removed =
         world.open_on(&world.healthy_disk(), options.allow_offline(true)).and_then(|store| {
             store.remove_directory(&dir)?;
-            let disks = store.disks()?;
-            store.close().map(|()| disks)
+            store.close()
         });
-    let disks = Liveness.require("remove the lost directory", removed)?;
+    Liveness.require("remove the lost directory", removed)?;
     let mut lost = segments.iter().filter(|segment| segment.path.starts_with(&dir));
     if lost.any(|segment| count_files(world, &segment.path) > 0) {
         let is_durable = is_sound_without_cache(world)?;
-        if !is_durable && disks.iter().all(|disk| disk.role == Role::ReadOnly) {
-            return Err(Stop::KnownFault("read-only-old-file-is-not-durable"));
-        }
         ensure!(Damage, is_durable, "the old file of a lost segment is used, and is not durable");
     }
     world.open().map(|()| true)

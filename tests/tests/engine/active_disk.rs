@@ -735,3 +735,31 @@ fn a_copy_returns_to_an_open_store_that_uses_its_old_file() {
     assert!(!has_old_file(&machine.mem));
     check_whole(&machine.mem, &store, OLD);
 }
+
+/// Its flush has failed, so only the page cache has its records.
+#[test]
+fn a_read_only_file_that_replaces_its_lost_copy_survives_a_power_failure() {
+    for has_writable_directory in [false, true] {
+        let machine = Machine::default();
+        let store = machine.open(bare_options().directory("/d0").directory("/d1"));
+        append(&store, 0..1);
+        store.flush().unwrap();
+        machine.disk.kill_disk(Path::new("/d0"));
+        append(&store, 1..25);
+        store.flush().unwrap();
+        store.set_role("/d0", Role::ReadOnly).unwrap();
+        if has_writable_directory {
+            store.add_directory(&"/d2".into()).unwrap();
+        }
+        store.close().unwrap();
+        let bytes = machine.mem.read(Path::new(OLD_FILE)).unwrap();
+        machine.mem.lose(Path::new("/d1"));
+        let store = open(&machine.mem, bare_options().allow_offline(true)).unwrap();
+        store.remove_directory("/d1").unwrap();
+        assert!(numbers(&store, 1).unwrap().contains(&1));
+        store.close().unwrap();
+        let disk = Arc::new(machine.mem.crash(&mut || false));
+        assert!(disk.read(Path::new(OLD_FILE)).unwrap() == bytes);
+        assert!(numbers(&open(&disk, bare_options()).unwrap(), 1).unwrap().contains(&1));
+    }
+}

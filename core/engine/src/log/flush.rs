@@ -444,7 +444,13 @@ pub(super) fn flush_failed_files(log: &Log) {
         if (is_lost || !registry.missing_with(base).is_empty())
             && let Some(drive) = log.directories.drives().drive(segment.directory())
         {
-            let flush = flush_job(segment, &range, &[], true);
+            // Also in a directory with the role read-only, because no byte of the file changes.
+            let written = if segment.is_writable() || is_mirror(segment) {
+                Arc::clone(segment)
+            } else {
+                Arc::new(segment.with_write_access())
+            };
+            let flush = flush_job(&written, &range, &[], true);
             if let Err(error) = drive.call_within(call_limit(range.end - base), flush) {
                 log::warn!("cannot flush a file that replaces its missing copy: {error}");
             }

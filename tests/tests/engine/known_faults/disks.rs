@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::bridges::{bridged, finish_jobs};
-use spanlog::config::Role;
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
@@ -13,9 +12,7 @@ use spanlog::{CursorOptions, Durability, ErrorKind, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{
-    ROOT, TOPIC, append, bare_options, fixed_clock, numbers, open, options,
-};
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, fixed_clock, open, options};
 
 use super::{active_directory, trim_all, with_id};
 
@@ -97,27 +94,6 @@ fn a_store_without_its_queues_opens_after_a_kill_without_a_directory() {
     let opened = open(&disk, options());
     known_fault("crash-and-missing-disk-stop-appends", opened.is_ok());
     assert_eq!(opened.unwrap_err().kind(), ErrorKind::Offline);
-}
-
-#[test]
-fn a_read_only_file_that_replaces_its_lost_copy_survives_a_power_failure() {
-    let machine = Machine::default();
-    let store = machine.open(bare_options().directory("/d0").directory("/d1"));
-    append(&store, 0..1);
-    store.flush().unwrap();
-    machine.disk.kill_disk(Path::new("/d0"));
-    append(&store, 1..25);
-    store.flush().unwrap();
-    store.set_role("/d0", Role::ReadOnly).unwrap();
-    store.close().unwrap();
-    machine.mem.lose(Path::new("/d1"));
-    let store = open(&machine.mem, bare_options().allow_offline(true)).unwrap();
-    store.remove_directory("/d1").unwrap();
-    assert!(numbers(&store, 1).unwrap().contains(&1));
-    store.close().unwrap();
-    let disk = Arc::new(machine.mem.crash(&mut || false));
-    let found = open(&disk, bare_options()).and_then(|store| numbers(&store, 1));
-    known_fault("read-only-old-file-is-not-durable", found.is_ok_and(|found| found.contains(&1)));
 }
 
 /// The target of a backup stands for any log whose segments end where those of another one do.

@@ -143,6 +143,14 @@ impl Segment {
         segment
     }
 
+    /// Returns a second segment for the same file, through which that can be written.
+    pub(crate) fn with_write_access(&self) -> Self {
+        let Self { base, len, directory, .. } = *self;
+        let allocated = self.allocated_bytes();
+        let location = SegmentLocation { base, len, allocated, path: self.path.clone(), directory };
+        Self::existing(&self.disk, &self.budget, location, Access::Write)
+    }
+
     /// Lets `finder` supply the file if it is no longer at its path.
     pub(crate) fn set_finder(&mut self, finder: Box<dyn FindMoved>) {
         assert_eq!(self.access, Access::Read, "only the process that writes moves segments");

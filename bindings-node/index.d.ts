@@ -976,7 +976,7 @@ export class Store {
    *
    * @param path Path of one of the store's directories.
    * @param role How the directory is used. A cold one receives old segments, a draining one is
-   * emptied in the background, and a read-only one is never changed.
+   * emptied in the background, and a read-only one keeps its content.
    * @throws `SPANLOG_INVALID` if the store has no such directory or was opened read-only, or the
    * directory contains the end of the log and would become read-only.
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
@@ -3366,7 +3366,7 @@ export type Role =
    */
   | 'draining'
   /**
-   * The directory is never changed; for file systems that are mounted read-only. Its segments are
+   * Its content is never changed; for file systems that are mounted read-only. Its segments are
    * never deleted, and neither are any later ones, so use `Role.Retiring` if the directory is
    * writable. Only a follower passes over them, once its leader has deleted them.
    */

@@ -417,7 +417,7 @@ SPANLOG_ENUM(spanlog_role) {
      */
     SPANLOG_ROLE_DRAINING = 2,
     /**
-     * The directory is never changed; for file systems that are mounted read-only. Its segments
+     * Its content is never changed; for file systems that are mounted read-only. Its segments
      * are never deleted, and neither are any later ones, so use SPANLOG_ROLE_DRAINING if the
      * directory is writable. Only a follower passes over them, once its leader has deleted them.
      */
@@ -2246,7 +2246,7 @@ SPANLOG_API spanlog_status spanlog_store_clean(
  * Arguments:
  * - `path`: path of one of the store's directories.
  * - `role`: how the directory is used. A cold one receives old segments, a draining one is emptied
- *   in the background, and a read-only one is never changed. A spanlog_role.
+ *   in the background, and a read-only one keeps its content. A spanlog_role.
  *
  * Errors:
  * - SPANLOG_STATUS_INVALID: the store has no such directory or was opened read-only, or the

@@ -475,7 +475,7 @@ impl Store {
     /// Args:
     ///     path: Path of one of the store's directories.
     ///     role: How the directory is used. A cold one receives old segments, a draining one is
-    ///         emptied in the background, and a read-only one is never changed. One of
+    ///         emptied in the background, and a read-only one keeps its content. One of
     ///         "read-write", "cold", "retiring", "draining" and "read-only".
     ///
     /// Raises:

@@ -518,7 +518,7 @@ table::operations! {
     /// # Arguments
     /// - `path`: path of one of the store's directories.
     /// - `role`: how the directory is used. A cold one receives old segments, a draining one is
-    ///   emptied in the background, and a read-only one is never changed.
+    ///   emptied in the background, and a read-only one keeps its content.
     ///
     /// # Errors
     /// - `Invalid`: the store has no such directory or was opened read-only, or the directory

@@ -387,7 +387,7 @@ pub extern "C" fn spanlog_store_clean(
 /// Arguments:
 /// - `path`: path of one of the store's directories.
 /// - `role`: how the directory is used. A cold one receives old segments, a draining one is emptied
-///   in the background, and a read-only one is never changed. A spanlog_role.
+///   in the background, and a read-only one keeps its content. A spanlog_role.
 ///
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: the store has no such directory or was opened read-only, or the

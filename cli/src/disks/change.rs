@@ -55,7 +55,7 @@ Roles:
   retiring    receives no new segments, and keeps its own until they expire
   draining    its segments move to the other directories while the store is open;
               `spanlog disks drain` sets this role and waits until the directory is empty
-  read-only   is never changed; its segments and all later ones are never deleted
+  read-only   keeps its content; its segments and all later ones are never deleted
 
 Setting a role also puts a directory back into use in which a flush had failed.";
 

@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
+use spanlog_engine::engine::deletions::records_end;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_messages_before};
+use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_messages_before, origin};
 use spanlog_engine::maintenance::backup_log::BackupLog;
 use spanlog_engine::record::is_system_topic;
 
@@ -100,9 +101,10 @@ impl Update<'_> {
     }
 
     /// Fails unless a deletion of the topic can explain a message at `offset`. A source that has
-    /// only lost the end of the queue must not cost the backup its messages.
+    /// only lost its offsets, as a broker does, must not cost the backup its messages.
     fn check_was_deleted(self, queue: &ConsumeQueue, offset: QueueOffset) -> Result<()> {
-        if offset == QueueOffset::ZERO || self.source.journal.read(forgotten_ms)?.is_some() {
+        let has_begun_again = offset == QueueOffset::ZERO || !self.has_same_use(queue)?;
+        if has_begun_again && self.source.journal.read(forgotten_ms)?.is_some() {
             return Ok(());
         }
         let text = format!(
@@ -113,6 +115,16 @@ impl Update<'_> {
         );
         let error = Error::new(ErrorKind::Invalid, text).with_advice("copy to a new directory");
         Err(error.at(self.target.engine.root()))
+    }
+
+    /// Returns true if the source has a queue of that name, and does not know it to have begun
+    /// after the last record that the target has of it.
+    fn has_same_use(self, queue: &ConsumeQueue) -> Result<bool> {
+        let source = &self.source.engine;
+        let Some(current) = source.queues().find(queue.topic(), queue.id()) else {
+            return Ok(false);
+        };
+        Ok(current.next() > 0 && origin(&current) < records_end(&self.target.engine, queue)?)
     }
 
     /// Returns the deleted queues that the source has forgotten, and whose records are all in these
@@ -130,6 +142,7 @@ impl Update<'_> {
             let bases = self.log.segments_of(&queue)?;
             if !bases.is_empty()
                 && bases.is_subset(segments)
+                && !self.has_same_use(&queue)?
                 && self.log.is_only_holder(&queue, source.log().start())?
             {
                 names.push(name);
@@ -154,9 +167,9 @@ impl Update<'_> {
                 && self.log.is_only_holder(&queue, moment.start)?
             {
                 forgotten.insert(name, end.get());
-            } else if let Some(&origin) = moment.origins.get(&name)
-                && self.target.engine.log().start() < origin
-                && let Some(end) = end_of_messages_before(&queue, origin)?
+            } else if let Some(&begun) = moment.origins.get(&name)
+                && self.target.engine.log().start() < begun
+                && let Some(end) = end_of_messages_before(&queue, begun)?
             {
                 // The name has begun again, and the source has deleted its first messages.
                 let deleted = moment.deletions.get(&name).copied().unwrap_or(0);

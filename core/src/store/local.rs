@@ -340,6 +340,8 @@ impl LocalStore {
                     cursors.reserve_room();
                     ids.reserve_room();
                     journal.step(now_ms);
+                    // Cleaning and healing write checkpoints too.
+                    journal.flush_after_roll();
                     flush(now_ms)
                 })
             }

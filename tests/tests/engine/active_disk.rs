@@ -603,6 +603,7 @@ fn durable_appends_leave_a_device_that_has_stopped() {
         store.flush().unwrap();
         scheduler.set_delay(Some(Delay::Stopped("/d0".into())));
         append(&store, OLD..ALL);
+        assert_eq!(store.segments().unwrap().len(), 2, "the copy takes only the write that hung");
         store.flush().unwrap();
         assert!(scheduler.waited_ms() < 5000, "{} ms", scheduler.waited_ms());
         assert_ne!(active_directory(&store), Path::new("/d0"));

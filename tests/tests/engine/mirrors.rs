@@ -115,6 +115,24 @@ fn a_mirror_protects_nothing_until_its_name_is_durable() {
 }
 
 #[test]
+fn an_outdated_mirror_keeps_no_records_of_another_history() {
+    let histories = [(1, "truncated"), (3, "paid")].map(|(count, body)| {
+        let machine = Machine::default();
+        let store = machine.open(mirrored());
+        store.append_many(&vec![Message::new("orders", 0, body.as_bytes()); count]).unwrap();
+        store.close().unwrap();
+        let mirror = mirror_files(machine.mem.as_ref()).remove(0);
+        (machine, mirror)
+    });
+    let [(earlier, snapshot), (machine, mirror)] = histories;
+    machine.mem.write(&mirror, &earlier.mem.read(&snapshot).unwrap().unwrap());
+    let store = machine.open(mirrored());
+    store.append_durable(&Message::new("orders", 0, b"shipped")).unwrap();
+    settle(&machine, &store);
+    assert_protected(&machine.mem, &store);
+}
+
+#[test]
 fn a_store_without_the_option_has_no_files_for_it() {
     let (machine, store) = filled(options());
     settle(&machine, &store);

@@ -1102,6 +1102,28 @@ fn a_backup_takes_a_name_again_despite_a_failure_at_any_call() {
     }
 }
 
+/// RocketMQ does that to a queue whose messages have expired.
+#[test]
+fn a_backup_erases_nothing_if_its_source_has_only_lost_the_offsets_of_a_queue() {
+    let disk = new_disk();
+    let store = open(&disk, bare_options()).unwrap();
+    put(&store, "orders");
+    let backup = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    copy(&store, &backup).unwrap();
+    fill_segment(&store);
+    copy(&store, &backup).unwrap();
+    pass_log(&store);
+    store.close().unwrap();
+    disk.lose(&Path::new(ROOT).join("consumequeue"));
+    for name in ["queues", "floors", "floors-copy"] {
+        disk.remove(&Path::new(ROOT).join(".spanlog").join(name)).unwrap();
+    }
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(put(&store, "orders"), 0);
+    assert_eq!(copy(&store, &backup).unwrap_err().kind(), ErrorKind::Invalid);
+    assert_eq!(count_from(&backup, "orders", 0), 1);
+}
+
 #[test]
 fn a_backup_of_a_backup_takes_a_name_again() {
     let (store, disk) = store_with_reused_name(&bare_options());

@@ -47,7 +47,7 @@ impl Drives {
     /// Removes the file of a new segment that the log cannot use, now or once its disk allows it.
     /// Otherwise its name would keep that segment from being created again.
     pub(crate) fn discard(&self, segment: &Segment) {
-        if let Err(error) = segment.remove_durably() {
+        if let Err(error) = self.remove_file(segment) {
             log::debug!("cannot remove an unused segment file yet: {error}");
             self.remove_later(segment.directory(), segment.path(), Removal::Incomplete);
         }

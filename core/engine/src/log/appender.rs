@@ -12,7 +12,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::{MAPPED_BYTES, Prefix, Segment};
 use crate::log::admission::{Allowance, SpacePressure};
 use crate::log::flush::{limit_unflushed, start_flush};
-use crate::log::tail::{Tail, WritePath, Writer};
+use crate::log::tail::{Ending, Tail, WritePath, Writer};
 use crate::log::writer::{reserved_writer, writer};
 use crate::log::{Log, Purpose, is_replicated};
 use crate::record::PADDING_BYTES;
@@ -159,7 +159,15 @@ impl<'a> Appender<'a> {
         if self.has_room(size) {
             return Ok(());
         }
-        if self.tail.should_end {
+        if self.tail.ending == Ending::AfterNextWrite {
+            self.tail.ending = Ending::WhenFull;
+            let outcome = self.grow_or_roll(size);
+            self.tail.ending =
+                if outcome.is_ok() { Ending::BeforeNextWrite } else { Ending::AfterNextWrite };
+            self.tail.limit = self.tail.limit.min(self.end() + size + PADDING_BYTES);
+            return outcome;
+        }
+        if self.tail.ending == Ending::BeforeNextWrite {
             match self.end_incomplete_segment() {
                 Ok(()) => {}
                 // The segment moves again.
@@ -167,7 +175,7 @@ impl<'a> Appender<'a> {
                     return Err(error);
                 }
                 Err(error) => {
-                    self.tail.should_end = false;
+                    self.tail.ending = Ending::WhenFull;
                     fix_prefix(self.log, self.end(), &error);
                 }
             }
@@ -295,7 +303,7 @@ impl<'a> Appender<'a> {
             self.purpose = purpose;
             outcome?;
         }
-        self.tail.should_end = false;
+        self.tail.ending = Ending::WhenFull;
         Ok(())
     }
 

@@ -23,7 +23,7 @@ use crate::log::copy::SegmentCopy;
 use crate::log::copy_error::{CopyError, CopyResult};
 use crate::log::failed_files::{self, ClearError};
 use crate::log::prefix::first_cached_record;
-use crate::log::tail::{Staged, Tail, Writer};
+use crate::log::tail::{Ending, Staged, Tail, Writer};
 use crate::log::writer::{reserved_writer, writer};
 use crate::log::{Log, LogState, MIN_FILLER_BYTES, Purpose, is_following, is_replicated};
 use crate::record::{PADDING_BYTES, padding};
@@ -477,9 +477,11 @@ impl Failover<'_> {
         copy.set_allocated_bytes(copy.allocated_bytes().max(self.segment.allocated_bytes()));
         if let Some(Prefix { range, can_grow, .. }) = &omitted {
             log::error!("positions {}..{} are offline with a failed disk", range.start, range.end);
-            // A write that hangs has to be repeated at the same position.
-            if *can_grow && copy.covers(tail.end) && !tail.stall.is_stalled() {
-                tail.should_end = true;
+            if *can_grow && copy.covers(tail.end) {
+                let is_write_stalled = tail.stall.is_stalled() && !tail.owes_padding;
+                let repeats = is_write_stalled || tail.ending == Ending::AfterNextWrite;
+                tail.ending =
+                    if repeats { Ending::AfterNextWrite } else { Ending::BeforeNextWrite };
                 tail.limit = tail.end;
             }
         }

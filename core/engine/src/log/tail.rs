@@ -59,9 +59,17 @@ pub(super) struct Tail {
     /// The write of a padding was given up. No record may take its place, because another process
     /// may yet read it in the old file.
     pub(super) owes_padding: bool,
-    /// The open segment has just left a prefix, and ends before the next record if it can. The old
-    /// file may have the remains of a failed write at that position.
-    pub(super) should_end: bool,
+    pub(super) ending: Ending,
+}
+
+/// When the open segment ends. One that has just left a prefix ends early if it can, because the old
+/// file lacks its later records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    WhenFull,
+    /// A write that hangs has to be repeated at the same position first.
+    AfterNextWrite,
+    BeforeNextWrite,
 }
 
 /// The search for a directory that has space for the next write.
@@ -104,7 +112,7 @@ impl Tail {
             stall: Stall::None,
             freeze_check: FreezeCheck::default(),
             owes_padding: false,
-            should_end: false,
+            ending: Ending::WhenFull,
         }
     }
 

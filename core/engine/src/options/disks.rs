@@ -24,7 +24,7 @@ pub enum Role {
     /// Receives no new segments, and the store moves its segments to the other directories. Once
     /// empty, the directory can be removed from the store.
     Draining,
-    /// The directory is never changed; for file systems that are mounted read-only. Its segments
+    /// Its content is never changed; for file systems that are mounted read-only. Its segments
     /// are never deleted, and neither are any later ones, so use [`Role::Retiring`] if the
     /// directory is writable. Only a follower passes over them, once its leader has deleted them.
     ReadOnly,

@@ -135,13 +135,6 @@ pub(super) fn has_record_checksum(properties: &[u8]) -> bool {
     same >= (RECORD_CHECKSUM_BYTES - DIGITS) / 2
 }
 
-/// Returns true if the properties end in the middle of a name. An encoder may omit the separator
-/// after the last value, but not the value, so other data has overwritten the end of the record.
-pub(super) fn has_open_name(properties: &[u8]) -> bool {
-    let start = memrchr(VALUE_END, properties).map_or(0, |end| end + 1);
-    properties.get(start..).is_some_and(|last| !last.is_empty() && !last.contains(&NAME_END))
-}
-
 /// Returns true if the last pair contains a NUL. The encoder never writes one, but a torn write
 /// leaves zeros in the last sectors of a record. These zeros erase a record checksum as well.
 pub(super) fn has_torn_end(properties: &[u8]) -> bool {
@@ -256,16 +249,6 @@ mod tests {
         }
         for broken in [&b"\0"[..], b"A\x01\0", b"A\x011\x02\0\0", b"A\x011\x02\0\x01123\x02"] {
             assert!(has_torn_end(broken), "{broken:?}");
-        }
-    }
-
-    #[test]
-    fn only_a_value_may_lack_its_separator() {
-        for whole in [&b""[..], b"A\x011", b"A\x01", b"A\x011\x02", b"A\x02B\x012"] {
-            assert!(!has_open_name(whole), "{whole:?}");
-        }
-        for broken in [&b"text"[..], b"A\x011\x02__text"] {
-            assert!(has_open_name(broken), "{broken:?}");
         }
     }
 

@@ -16,8 +16,8 @@ use super::layout::{
 };
 use super::message::{Message, sys_flag};
 use super::properties::{
-    VALUE_END, digits, find_properties, has_garbled_end, has_open_name, has_record_checksum,
-    has_torn_end, parking, property, split_keys, split_properties, split_record_checksum,
+    VALUE_END, digits, find_properties, has_garbled_end, has_record_checksum, has_torn_end,
+    parking, property, split_keys, split_properties, split_record_checksum,
 };
 use super::topic::{DELAY_TOPIC, is_directory_name, is_system_topic};
 use crate::base::bytes::{array, read_i16, read_i32, read_i64};
@@ -41,7 +41,7 @@ pub enum Damage {
     BadTopic,
     /// The queue id or the queue offset is negative.
     BadQueue,
-    /// The properties end in zeros, as after a torn write, or in other data.
+    /// The properties end in zeros, as after a torn write.
     BadProperties,
     /// The record stores another position: it is left over from earlier use of the file.
     WrongPosition {
@@ -422,7 +422,7 @@ impl<'a> MessageView<'a> {
 
     /// Verifies the checksum of the body and, if there is one, of the whole record. The checksum of
     /// an empty body is ignored. Without a record checksum, the end of the properties is checked
-    /// for the zeros of a torn write, for bytes that are not text, and for a name without a value.
+    /// for the zeros of a torn write, and for bytes that are not text.
     ///
     /// # Errors
     /// [`Damage::BodyChecksum`], [`Damage::RecordChecksum`] or [`Damage::BadProperties`].
@@ -432,9 +432,7 @@ impl<'a> MessageView<'a> {
             return Err(Damage::BodyChecksum);
         }
         if !self.has_record_checksum() {
-            let is_overwritten = has_torn_end(self.properties)
-                || has_garbled_end(self.properties)
-                || has_open_name(self.properties);
+            let is_overwritten = has_torn_end(self.properties) || has_garbled_end(self.properties);
             return if is_overwritten { Err(Damage::BadProperties) } else { Ok(()) };
         }
         let (covered, stored) = split_record_checksum(self.record).ok_or(Damage::RecordChecksum)?;

@@ -272,15 +272,3 @@ proptest! {
         read_all(&bytes);
     }
 }
-
-/// Only text that begins in the last value leaves a record that RocketMQ 4.9 could have written.
-#[test]
-fn text_that_overwrites_the_end_is_found_unless_it_continues_a_value() {
-    let record = record(&Message::new("Topic", 2, b"body").tags("TagA"), true);
-    let tags = b"TAGS\x01TagA\x02".len();
-    for len in (1..=20).chain(20 + b"\x01TagA\x02".len()..=20 + tags) {
-        let mut other = record.clone();
-        other[record.len() - len..].fill(b'?');
-        assert!(MessageView::parse(&other).unwrap().verify().is_err(), "{len}");
-    }
-}

@@ -42,7 +42,7 @@ pub(super) fn allow_gaps(survey: &mut Survey, gaps: Gaps) {
 }
 
 /// Returns the position up to which the log is known to be acknowledged.
-fn acknowledged_end(survey: &Survey) -> Position {
+pub(super) fn acknowledged_end(survey: &Survey) -> Position {
     let table = survey.offset_table.as_ref().filter(|table| table.last.is_some());
     let indexed = table.map(|table| table.position);
     let start = survey.watermarks.as_ref().map(|saved| saved.start);

@@ -14,6 +14,7 @@ use crate::files::segment::{Mirror, Segment, SegmentList, is_mirror};
 use crate::log::{Scan, StopReason};
 use crate::options::{OnDamage, Role};
 use crate::record::PADDING_BYTES;
+use crate::recovery::gaps::acknowledged_end;
 use crate::recovery::survey::{Survey, why_all_are_needed};
 
 /// The bytes that are taken from a mirror at a time.
@@ -99,15 +100,17 @@ fn intact_mirror(survey: &Survey, base: Position) -> Option<Arc<Mirror>> {
         mirror.is_complete() && is_acknowledged
             || partial.iter().any(|one| Arc::ptr_eq(one, mirror))
     };
-    let is_intact = |mirror: &Arc<Mirror>| {
-        let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(&mirror.file)]), base);
-        // After a crash, a partial one has more durable records than any file says.
-        let stop = scan.run(&mut |_| Ok(()));
-        matches!(stop, Ok(StopReason::Unwritten | StopReason::LastSegment))
-            && scan.position() >= mirror.end()
-    };
     let mut mirrors = survey.snapshot.mirrors_at(base).iter();
     mirrors.find(|mirror| may_serve(mirror) && is_intact(mirror)).cloned()
+}
+
+/// Returns true if all records that `mirror` should have are valid.
+fn is_intact(mirror: &Mirror) -> bool {
+    let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(&mirror.file)]), mirror.file.base());
+    // After a crash, a partial one has more durable records than any file says.
+    let stop = scan.run(&mut |_| Ok(()));
+    matches!(stop, Ok(StopReason::Unwritten | StopReason::LastSegment))
+        && scan.position() >= mirror.end()
 }
 
 /// Makes `mirror` stand in for a file that a read-only store cannot set aside.
@@ -202,7 +205,8 @@ fn durable_limit(survey: &Survey) -> Option<Position> {
 /// Returns the mirror of the last missing segment with durable records, if a node may still have to
 /// truncate that. So it cannot merely stand in.
 fn unacknowledged_mirror(survey: &Survey) -> Option<&Arc<Mirror>> {
-    let gap = survey.snapshot.gaps_in(survey.acknowledged?..durable_limit(survey)?).pop()?;
+    let start = survey.acknowledged.map(|_| acknowledged_end(survey))?;
+    let gap = survey.snapshot.gaps_in(start..durable_limit(survey)?).pop()?;
     survey.snapshot.mirrors_in(&gap).iter().find(|mirror| {
         let file = &mirror.file;
         file.end() == gap.end
@@ -212,6 +216,8 @@ fn unacknowledged_mirror(survey: &Survey) -> Option<&Arc<Mirror>> {
             && !mirror.is_flawed()
             && survey.directories.drives().is_writable(file.directory())
             && !survey.directories.registry().is_given_up(file.base())
+            // The file on the missing disk is hidden from then on.
+            && is_intact(mirror)
     })
 }
 

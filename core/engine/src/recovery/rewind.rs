@@ -30,6 +30,7 @@ pub fn can_take_segment_len(engine: &Engine, len: u64) -> bool {
 /// it first, so that it creates no segment of the old length. Requires: the log is fenced.
 pub fn take_segment_len(engine: &Engine, len: u64) -> Result<()> {
     let change = engine.directories.begin_change()?;
+    check_present(&engine.directories.all(), "its segment size has to change")?;
     assert!(can_take_segment_len(engine, len), "a fenced log gets no segment by itself");
     engine.log.status.poison(&format!("it takes the segment_size of its leader, {len}"));
     change.save_registry(|registry| registry.segment_len = len)

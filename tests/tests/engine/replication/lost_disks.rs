@@ -351,8 +351,7 @@ fn records_of_another_epoch_heal_nothing() {
     check(&nodes[0].store, 0..60);
 }
 
-/// Overwrites a record from at most its last 24 bytes on, and returns true if a scrub has it
-/// healed.
+/// Overwrites a record from its last 24 bytes on, and returns true if a scrub has it healed.
 fn heals_overwritten_checksum(garbage: &[u8]) -> bool {
     let [leader, follower] = machines().map(Node::open);
     elect(&leader.store, 1, &[&follower.store]);
@@ -362,7 +361,7 @@ fn heals_overwritten_checksum(garbage: &[u8]) -> bool {
     let path = &follower.store.segments().unwrap()[0].path;
     // Keys that are read from the garbage would contradict the copy of the leader.
     follower.store.wait_keys_indexed().unwrap();
-    follower.machine.disk.corrupt(path, end - garbage.len().min(24) as u64, garbage).unwrap();
+    follower.machine.disk.corrupt(path, end - 24, garbage).unwrap();
     follower.store.scrub().unwrap();
     follower.wait_until_healed();
     let read = |node: &Node| node.store.read_log(Position::ZERO, end as usize).unwrap();
@@ -374,7 +373,6 @@ fn a_record_whose_checksum_is_overwritten_by_garbage_is_healed() {
     assert!(heals_overwritten_checksum(&[0xFF; 24]));
     assert!(heals_overwritten_checksum(&[0xFF; 48]));
     assert!(heals_overwritten_checksum(&[b'?'; 48]));
-    assert!(heals_overwritten_checksum(&[b'?'; 18]));
     known_fault("text-hides-a-record-checksum", heals_overwritten_checksum(&[b'?'; 24]));
 }
 

@@ -145,10 +145,7 @@ impl Segment {
 
     /// Returns a second segment for the same file, through which that can be written.
     pub(crate) fn with_write_access(&self) -> Self {
-        let Self { base, len, directory, .. } = *self;
-        let allocated = self.allocated_bytes();
-        let location = SegmentLocation { base, len, allocated, path: self.path.clone(), directory };
-        Self::existing(&self.disk, &self.budget, location, Access::Write)
+        Self::existing(&self.disk, &self.budget, self.location(), Access::Write)
     }
 
     /// Lets `finder` supply the file if it is no longer at its path.

@@ -139,13 +139,24 @@ fn reopen(log: &Log, mirror: &Arc<Mirror>, durable: Position) -> Result<OpenMirr
     })?;
     let mut copied = range.start + trusted;
     if !is_current {
-        // The file may be an older copy, as from a snapshot of its disk.
-        copied = end_of_records(&log.directories, &mirror.file, range.start..copied)?.min(copied);
+        // The file may be an older copy, as from a snapshot of its disk. Its records may have been
+        // truncated since, so they are only kept if the segment cannot replace them.
+        let end = end_of_records(&log.directories, &mirror.file, range.start..copied)?.min(copied);
+        copied = if has_valid_records(log, range.start..end) { range.start } else { end };
     }
     let inherited = copied..range.start + rest;
     mirror.set_end(end_of_records(&log.directories, &mirror.file, inherited)?);
     let named = Some(Arc::clone(mirror));
     Ok(OpenMirror { range, directory, folder, file, copied, named, running: None })
+}
+
+/// Returns true if the log can supply all records in `range`, which begins a segment.
+fn has_valid_records(log: &Log, range: Range<Position>) -> bool {
+    let snapshot = log.snapshot();
+    let Some(segment) = snapshot.find(range.start) else { return false };
+    !lacks_records(log, range.start)
+        && end_of_records(&log.directories, segment, range.clone())
+            .is_ok_and(|end| range.end <= end)
 }
 
 /// Returns false if no record of `file` ends at the offset `end`, unless that is its start.

@@ -9,6 +9,7 @@ use super::source::{Item, Kind, Source, Window};
 use crate::base::offsets::Position;
 use crate::engine::Engine;
 use crate::error::Result;
+use crate::index::consume_queue;
 use crate::log::is_following;
 use crate::record::padding;
 
@@ -293,6 +294,13 @@ impl<'a> Merge<'a> {
         let view = item.view();
         if listing == Listing::Contradicted || stretch.positions.end < item.positions.end {
             return Verdict::Different;
+        }
+        // A backup has erased this record of a forgotten topic, and assigned its offset again.
+        let queue = engine.queues.find(view.topic(), view.queue());
+        if view.has_index_entry()
+            && queue.is_some_and(|one| view.position() < consume_queue::origin(&one))
+        {
+            return Verdict::Unknown;
         }
         let later = stretch.later.get_or_init(|| Sample::after(engine, stretch.positions.end));
         match *candidate.later.get_or_init(|| later.compare(engine, source)) {

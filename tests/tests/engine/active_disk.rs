@@ -592,6 +592,25 @@ fn unflushed_records_leave_a_dead_disk_before_the_durable_ones() {
     assert_eq!(store.losses().unwrap()[0].messages, 1);
 }
 
+/// The old file lacks later records, so the prefix could not take them if the next disk died.
+#[test]
+fn a_copy_without_its_prefix_takes_only_the_write_that_hung() {
+    let machine = Machine::default();
+    let scheduler = machine.schedule();
+    let store = machine.open(one_segment());
+    append(&store, 0..OLD);
+    store.flush().unwrap();
+    machine.shut_down(Path::new("/d0"));
+    scheduler.set_delay(Some(Delay::Frozen("/d0".into())));
+    append(&store, OLD..OLD + 1);
+    assert_eq!(store.segments().unwrap().len(), 1);
+    append(&store, OLD + 1..ALL);
+    assert_eq!(store.segments().unwrap().len(), 2);
+    scheduler.set_delay(None);
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, ALL);
+}
+
 /// Unlike a frozen file system, such a disk passes each check, and does not answer reads.
 #[test]
 fn durable_appends_leave_a_device_that_has_stopped() {
@@ -603,7 +622,6 @@ fn durable_appends_leave_a_device_that_has_stopped() {
         store.flush().unwrap();
         scheduler.set_delay(Some(Delay::Stopped("/d0".into())));
         append(&store, OLD..ALL);
-        assert_eq!(store.segments().unwrap().len(), 2, "the copy takes only the write that hung");
         store.flush().unwrap();
         assert!(scheduler.waited_ms() < 5000, "{} ms", scheduler.waited_ms());
         assert_ne!(active_directory(&store), Path::new("/d0"));

@@ -62,8 +62,8 @@ pub(super) struct Tail {
     pub(super) ending: Ending,
 }
 
-/// When the open segment ends. One that has just left a prefix ends early if it can, because the old
-/// file lacks its later records.
+/// When the open segment ends. One that has just left a prefix ends early if it can, because the
+/// old file lacks its later records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     WhenFull,

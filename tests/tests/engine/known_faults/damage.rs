@@ -13,7 +13,7 @@ use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    NOW_MS, ROOT, TOPIC, append, bare_options, files, open, open_at, options,
+    NOW_MS, ROOT, TOPIC, bare_options, files, open, open_at, options,
 };
 
 use super::{active_directory, with_id};

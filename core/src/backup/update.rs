@@ -119,12 +119,16 @@ impl Update<'_> {
 
     /// Returns true if the source has a queue of that name, and does not know it to have begun
     /// after the last record that the target has of it.
+    /// Requires: only the target has those records.
     fn has_same_use(self, queue: &ConsumeQueue) -> Result<bool> {
         let source = &self.source.engine;
         let Some(current) = source.queues().find(queue.topic(), queue.id()) else {
             return Ok(false);
         };
-        Ok(current.next() > 0 && origin(&current) < records_end(&self.target.engine, queue)?)
+        let end = records_end(&self.target.engine, queue)?;
+        // Otherwise it is another backup, which has erased them after the same check.
+        let has_deleted_them = end <= source.log().start();
+        Ok(has_deleted_them && current.next() > 0 && origin(&current) < end)
     }
 
     /// Returns the deleted queues that the source has forgotten, and whose records are all in these

@@ -13,6 +13,7 @@ use spanlog::repair::{RepairAction, RepairPlan, Verification};
 use spanlog::report::Protection;
 use spanlog::{Durability, ErrorKind, Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
     ROOT, append, bare_options, check, files, fixed_clock, open, options, survivors, try_append,
@@ -114,9 +115,10 @@ fn a_mirror_protects_nothing_until_its_name_is_durable() {
     assert_protected(&machine.mem.crash(&mut || false), &store);
 }
 
-#[test]
-fn an_outdated_mirror_keeps_no_records_of_another_history() {
-    let histories = [(1, "truncated"), (3, "paid")].map(|(count, body)| {
+/// Replaces the mirror of three messages by one with `count` other ones. Returns true if the store
+/// corrects it.
+fn corrects_mirror_of_another_history(count: usize) -> bool {
+    let histories = [(count, "truncated"), (3, "paid")].map(|(count, body)| {
         let machine = Machine::default();
         let store = machine.open(mirrored());
         store.append_many(&vec![Message::new("orders", 0, body.as_bytes()); count]).unwrap();
@@ -129,7 +131,20 @@ fn an_outdated_mirror_keeps_no_records_of_another_history() {
     let store = machine.open(mirrored());
     store.append_durable(&Message::new("orders", 0, b"shipped")).unwrap();
     settle(&machine, &store);
-    assert_protected(&machine.mem, &store);
+    assert_eq!(protection(&store), Protection::Protected);
+    let segment = store.segments().unwrap().remove(0).path;
+    let mirror = mirror_of(machine.mem.as_ref(), &segment);
+    machine.mem.read(&mirror).unwrap() == machine.mem.read(&segment).unwrap()
+}
+
+#[test]
+fn a_shorter_mirror_keeps_no_records_of_another_history() {
+    assert!(corrects_mirror_of_another_history(1));
+}
+
+#[test]
+fn a_longer_mirror_keeps_no_records_of_another_history() {
+    known_fault("longer-old-mirror-passes-for-current", corrects_mirror_of_another_history(5));
 }
 
 #[test]

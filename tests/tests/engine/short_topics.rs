@@ -1125,6 +1125,19 @@ fn a_backup_erases_nothing_if_its_source_has_only_lost_the_offsets_of_a_queue() 
 }
 
 #[test]
+fn a_backup_of_a_backup_takes_a_name_again_whose_first_new_messages_are_deleted() {
+    let (store, disk) = store_with_reused_name(&bare_options());
+    let backup = open(&disk, bare_options().deliver(false)).unwrap();
+    let far = open(&new_disk(), bare_options().deliver(false)).unwrap();
+    copy(&backup, &far).unwrap();
+    pass_log(&store);
+    assert_eq!(put(&store, "reply"), 1);
+    copy(&store, &backup).unwrap();
+    copy(&backup, &far).unwrap();
+    assert_eq!(count_from(&far, "reply", 1), 1);
+}
+
+#[test]
 fn a_backup_of_a_backup_takes_a_name_again() {
     let (store, disk) = store_with_reused_name(&bare_options());
     let backup = open(&disk, bare_options().deliver(false)).unwrap();

@@ -159,15 +159,15 @@ impl<'a> Appender<'a> {
         if self.has_room(size) {
             return Ok(());
         }
-        if self.tail.ending == Ending::AfterNextWrite {
+        let ending = self.tail.ending;
+        if ending == Ending::AfterWriteAt(self.end()) {
             self.tail.ending = Ending::WhenFull;
             let outcome = self.grow_or_roll(size);
-            self.tail.ending =
-                if outcome.is_ok() { Ending::BeforeNextWrite } else { Ending::AfterNextWrite };
+            self.tail.ending = ending;
             self.tail.limit = self.tail.limit.min(self.end() + size + PADDING_BYTES);
             return outcome;
         }
-        if self.tail.ending == Ending::BeforeNextWrite {
+        if ending != Ending::WhenFull {
             match self.end_incomplete_segment() {
                 Ok(()) => {}
                 // The segment moves again.

@@ -478,10 +478,10 @@ impl Failover<'_> {
         if let Some(Prefix { range, can_grow, .. }) = &omitted {
             log::error!("positions {}..{} are offline with a failed disk", range.start, range.end);
             if *can_grow && copy.covers(tail.end) {
+                let after_write = Ending::AfterWriteAt(tail.end);
                 let is_write_stalled = tail.stall.is_stalled() && !tail.owes_padding;
-                let repeats = is_write_stalled || tail.ending == Ending::AfterNextWrite;
-                tail.ending =
-                    if repeats { Ending::AfterNextWrite } else { Ending::BeforeNextWrite };
+                let repeats = is_write_stalled || tail.ending == after_write;
+                tail.ending = if repeats { after_write } else { Ending::BeforeNextWrite };
                 tail.limit = tail.end;
             }
         }

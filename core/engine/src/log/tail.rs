@@ -67,8 +67,8 @@ pub(super) struct Tail {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     WhenFull,
-    /// A write that hangs has to be repeated at the same position first.
-    AfterNextWrite,
+    /// A write that hangs has to be repeated at this position first.
+    AfterWriteAt(Position),
     BeforeNextWrite,
 }
 

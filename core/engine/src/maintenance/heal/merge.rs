@@ -297,7 +297,8 @@ impl<'a> Merge<'a> {
         }
         // A backup has erased this record of a forgotten topic, and assigned its offset again.
         let queue = engine.queues.find(view.topic(), view.queue());
-        if view.has_index_entry()
+        if engine.log.lineage.is_copy()
+            && view.has_index_entry()
             && queue.is_some_and(|one| view.position() < consume_queue::origin(&one))
         {
             return Verdict::Unknown;

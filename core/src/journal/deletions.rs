@@ -84,6 +84,7 @@ pub(super) fn changes_between(old: &Deletions, new: &Deletions) -> Vec<Change> {
 pub(super) fn copied_deletions(engine: &Engine, values: &Values) -> Result<Deletions> {
     let queues = engine.queues();
     let mut ends = decode_deletions(values);
+    ends.retain(|_, end| *end > 0);
     // This store has forgotten the others, so they would hide the next messages of those names.
     ends.retain(|(topic, id), _| queues.find(topic, *id).is_some_and(|one| one.had_messages()));
     // The values lack a deletion if its topic was forgotten, or if a failover has undone it.

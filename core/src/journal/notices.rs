@@ -2,6 +2,9 @@
 //! (`docs/design/replication.md`).
 //!
 //! A *notice* is a record with the entries of deleted queues that the leader is about to forget.
+//!
+//! **The log has the removal of such an entry before the name begins again.** Only a leader removes
+//! one: when it forgets the queue, or when it takes over without it.
 
 use std::collections::BTreeSet;
 
@@ -68,7 +71,8 @@ impl Journal {
         self.make_durable()
     }
 
-    /// Like [`reset_queues`], and removes their deletions from the map.
+    /// Like [`reset_queues`], and lowers their deletions in the map to offset 0. The entries stay,
+    /// because other nodes may have them: if this one leads, it has to log their removal.
     pub fn reset_queues(&self, offsets: &NextOffsets) -> Result<()> {
         let engine = &self.engine;
         if !self.is_usable() {
@@ -77,33 +81,14 @@ impl Journal {
         self.with(|state| {
             let mut listed = decode_deletions(state.content.values());
             listed.retain(|name, _| offsets.contains_key(name));
-            let mut changes = changes_between(&listed, &Deletions::new());
+            let emptied = listed.keys().map(|name| (name.clone(), 0)).collect();
+            let mut changes = changes_between(&listed, &emptied);
             changes.push(forgetting_time(engine));
             state.write(engine, &mut changes, true)
         })?;
         self.flush()?;
         // With the lock, because other threads apply deletions.
         self.with(|_| reset_queues(engine, offsets))
-    }
-
-    /// Removes the deletion of a queue, durably, because its name begins again at the end of the
-    /// log. Requires: the store does not have the earlier queue.
-    #[cfg(feature = "replication")]
-    pub fn drop_deletion(&self, topic: &str, id: u32) -> Result<()> {
-        let engine = &self.engine;
-        if !self.is_usable() {
-            return Ok(());
-        }
-        let queue = Deletions::from([((topic.to_owned(), id), 0)]);
-        let mut changes = changes_between(&queue, &Deletions::new());
-        let is_dropped = self.with(|state| {
-            let is_earlier = state.content.moment.position <= engine.log().appended();
-            if !is_earlier || state.content.values().get(&changes[0].0).is_none() {
-                return Ok(false);
-            }
-            state.write(engine, &mut changes, true).map(|()| true)
-        })?;
-        if is_dropped { self.flush() } else { Ok(()) }
     }
 
     /// Removes all deletions if the log has skipped changes, in which their names may have begun

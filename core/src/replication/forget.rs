@@ -2,8 +2,8 @@
 //! (`docs/design/replication.md`).
 //!
 //! **No record that begins a name again is stored before the earlier queue is gone**, with its
-//! records, files, offsets and deletion. That depends on nothing but the record itself. The notices
-//! of a leader only make the space come back.
+//! records, files and offsets. That depends on nothing but the record itself. The notices of a
+//! leader only make the space come back.
 
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::engine::changes::{JOURNAL_TOPIC, NOTICE_QUEUE};
@@ -47,9 +47,6 @@ pub fn forget_before(
             } else {
                 forget_earlier(node, leader, &view)?;
             }
-        } else if begins_unknown_queue(node, &view) {
-            // The map of another node may have brought back a deletion that this one had forgotten.
-            node.journal.drop_deletion(view.topic(), view.queue())?;
         }
         len += view.size() as usize;
     }
@@ -95,14 +92,6 @@ fn begins_again(node: &Node, leader: LeaderLog, view: &MessageView<'_>) -> Resul
     }
     // A follower that has started again may have skipped offset 0.
     Ok(offset == 0 || records_end(engine, &queue)? <= engine.log().start())
-}
-
-/// Returns true if the record is the first of a queue that has had no messages in this store.
-fn begins_unknown_queue(node: &Node, view: &MessageView<'_>) -> bool {
-    if view.queue_offset() != QueueOffset::ZERO || !view.has_index_entry() {
-        return false;
-    }
-    node.engine.queues().find(view.topic(), view.queue()).is_none_or(|queue| !queue.had_messages())
 }
 
 fn obey_notice(node: &Node, leader: LeaderLog, notice: &MessageView<'_>) {

@@ -12,7 +12,6 @@ use spanlog::internal::disk::Disk;
 use spanlog::report::ReplicationState;
 use spanlog::{CursorOptions, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
-use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{ROOT, TOPIC};
 
 use super::{
@@ -592,5 +591,5 @@ fn a_fetched_deletion_hides_nothing_from_a_follower_that_has_skipped_offset_0() 
 
     suspend(&second);
     elect(&third, 4, &[&second]);
-    known_fault("stale-deletion-hides-a-new-topic", bodies(&third, 0) == ["new"]);
+    assert_eq!(bodies(&third, 0), ["new"]);
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::acl::ACCOUNT;
 use crate::classic::frame::{ACCESS_KEY, MAX_HEADER_BYTES, Request, Response};
+use crate::classic::open_queries::Query;
 use crate::classic::peer::Peer;
 use crate::classic::service::Classic;
 use crate::connection::{CONNECTION, Connection};
@@ -182,12 +183,14 @@ impl Classic {
         // The Go client takes any response to this for a success, and would skip the message.
         let hides_refusal =
             request.0.language() == LanguageCode::GO && kind == RequestCode::ConsumerSendMsgBack;
-        let response = match self.admit(peer, request, bytes).await {
+        let outcome = if kind == RequestCode::QueryConsumerOffset {
+            Box::pin(self.admit_query(peer, request, bytes)).await
+        } else {
+            self.admit(peer, request, bytes).await
+        };
+        let response = match outcome {
             Ok(response) => response,
             Err(refusal) => {
-                if kind == RequestCode::QueryConsumerOffset {
-                    peer.lacks_offset.store(true, Relaxed);
-                }
                 let is_known = connection.authenticated.is_cancelled();
                 // That is how a producer learns that it has to create a topic.
                 let is_routine =
@@ -211,6 +214,21 @@ impl Classic {
             let command = response.0.mark_response_type().set_opaque(number);
             peer.send(Response(command.set_serialize_type(encoding)));
         }
+    }
+
+    /// Like [`Classic::admit`], for a query of a group's offset. That is open from the start,
+    /// because the client may give up waiting.
+    async fn admit_query(
+        self: &Arc<Self>,
+        peer: &Arc<Peer>,
+        request: Request,
+        bytes: usize,
+    ) -> Reply<Response> {
+        let query = Query::of(&request);
+        peer.open_queries.lock().add(query);
+        let response = self.admit(peer, request, bytes).await?;
+        peer.open_queries.lock().remove(query);
+        Ok(response)
     }
 
     /// Authenticates a request, counts its memory, and answers it.

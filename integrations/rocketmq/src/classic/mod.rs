@@ -10,6 +10,7 @@ mod dispatch;
 mod frame;
 mod lenient;
 mod locks;
+mod open_queries;
 mod peer;
 mod pull;
 mod query;

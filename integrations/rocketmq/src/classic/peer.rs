@@ -1,7 +1,6 @@
 //! A connected client: the groups that it has joined, and the frames that wait to be sent to it.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use tokio::time::timeout;
 use crate::acl::Account;
 use crate::classic::frame::{Request, Response};
 use crate::classic::lenient::{self, Constant};
+use crate::classic::open_queries::OpenQueries;
 use crate::connection::Connection;
 use crate::status::{Refusal, Reply};
 use crate::subscription::Filter;
@@ -29,8 +29,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Peer {
     pub connection: Arc<Connection>,
     pub client: Mutex<Client>,
-    /// Set while its last query of a group's offset has not succeeded.
-    pub lacks_offset: AtomicBool,
+    pub open_queries: Mutex<OpenQueries>,
     outbox: WeakUnboundedSender<Bytes>,
     /// The requests of the broker that wait for an answer, by number.
     asked: Mutex<HashMap<i32, oneshot::Sender<Request>>>,
@@ -87,7 +86,7 @@ impl Peer {
         Self {
             connection,
             client: Mutex::default(),
-            lacks_offset: AtomicBool::new(false),
+            open_queries: Mutex::default(),
             outbox,
             asked: Mutex::default(),
         }

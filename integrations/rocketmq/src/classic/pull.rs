@@ -1,7 +1,6 @@
 //! The requests of consumers: pulls, offsets and locks.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rocketmq_protocol::RequestCode;
@@ -110,26 +109,16 @@ impl Classic {
         }
     }
 
-    /// Returns where a group continues. Without an offset, a consumer follows its own setting.
-    pub async fn group_offset(&self, peer: &Peer, request: &Request) -> Reply<Response> {
-        peer.lacks_offset.store(true, Relaxed);
-        let response = self.find_group_offset(peer, request).await?;
-        peer.lacks_offset.store(false, Relaxed);
-        Ok(response)
-    }
-
     /// Returns the end of a queue or the offset of a time, where a new consumer may begin.
     pub async fn starting_offset(&self, peer: &Peer, request: Request) -> Reply<Response> {
-        let response = self.queue_offset(request).await?;
-        // Java 4 and C++ take any failed query of a group's offset to mean that it is new, and
-        // would skip its whole lag. After this refusal, they repeat that query.
-        if peer.lacks_offset.swap(false, Relaxed) {
+        if peer.open_queries.lock().refuses_end(&request) {
             return Err(Refusal::new(Code::HaNotAvailable, "the offset of the group is unknown"));
         }
-        Ok(response)
+        self.queue_offset(request).await
     }
 
-    async fn find_group_offset(&self, peer: &Peer, request: &Request) -> Reply<Response> {
+    /// Returns where a group continues. Without an offset, a consumer follows its own setting.
+    pub async fn group_offset(&self, peer: &Peer, request: &Request) -> Reply<Response> {
         let (subscription, queue) = self.queue_of(request).await?;
         let offset = self.broker.group_offset(&subscription, queue).await?;
         let topic = request.text("topic")?.to_owned();

@@ -678,7 +678,11 @@ impl Journal {
         self.flush()?;
         begin_forgetting(engine, topics)?;
         self.with(|state| state.remove_deletions(engine))?;
-        self.flush_and_publish()?;
+        self.flush()?;
+        if self.term() != 0 {
+            // An append that has already begun must not get offset 0 before the log has that.
+            self.publish()?;
+        }
         // With the lock, because another thread may delete one of them again.
         self.with(|_| {
             end_forgetting(engine, topics);

@@ -3,8 +3,9 @@
 //!
 //! A *notice* is a record with the entries of deleted queues that the leader is about to forget.
 //!
-//! **The log has the removal of such an entry before the name begins again.** Only a leader removes
-//! one: when it forgets the queue, or when it takes over without it.
+//! **The log has the removal of such an entry before the name begins again.** A leader logs it
+//! when it forgets the queue, or takes over without it. A node that removes one by itself logs that
+//! too if it leads next, and fetches a map if it follows.
 
 use std::collections::BTreeSet;
 

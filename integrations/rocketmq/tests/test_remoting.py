@@ -196,13 +196,18 @@ def test_a_header_that_cannot_be_decoded_is_a_warning(server):
 def test_a_consumer_whose_offset_is_refused_does_not_get_the_end_instead(server):
     """Java 4 and C++ would take their group for a new one, and skip its lag."""
     remote = Remote(server.start("--no-auto-create", "--topic=t,queues=2", "--consumer-group=g"))
-    assert remote.call(r.QUERY_OFFSET, **r.queue(group="unknown")).code not in (r.OK, r.NOT_FOUND)
+    refused = r.queue(group="unknown")
+    assert remote.call(r.QUERY_OFFSET, **refused).code not in (r.OK, r.NOT_FOUND)
     # All groups of a process share one connection.
     assert remote.offset() == 0
     assert remote.call(r.MAX_OFFSET, **r.queue(queueId=1)).code == r.OK
     assert remote.call(r.MAX_OFFSET, **r.queue()).code != r.OK
-    # The consumer may have left, so the others do not wait for ever.
-    wait_until(lambda: remote.call(r.MAX_OFFSET, **r.queue()).code == r.OK)
+    assert remote.call(r.MAX_OFFSET, **r.queue()).code == r.OK
+
+    # One that begins at the first message asks for no end, and must not hold up a new group.
+    assert remote.call(r.QUERY_OFFSET, **refused).code not in (r.OK, r.NOT_FOUND)
+    assert remote.call(r.QUERY_OFFSET, **r.queue(setZeroIfNotFound="false")).code == r.NOT_FOUND
+    assert remote.call(r.MAX_OFFSET, **r.queue()).code == r.OK
 
 
 def test_a_go_consumer_does_not_skip_a_message_whose_retry_is_refused(server):

@@ -17,8 +17,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::acl::ACCOUNT;
+use crate::classic::failed_queries::Query;
 use crate::classic::frame::{ACCESS_KEY, MAX_HEADER_BYTES, Request, Response};
-use crate::classic::open_queries::Query;
 use crate::classic::peer::Peer;
 use crate::classic::service::Classic;
 use crate::connection::{CONNECTION, Connection};
@@ -183,14 +183,13 @@ impl Classic {
         // The Go client takes any response to this for a success, and would skip the message.
         let hides_refusal =
             request.0.language() == LanguageCode::GO && kind == RequestCode::ConsumerSendMsgBack;
-        let outcome = if kind == RequestCode::QueryConsumerOffset {
-            Box::pin(self.admit_query(peer, request, bytes)).await
-        } else {
-            self.admit(peer, request, bytes).await
-        };
-        let response = match outcome {
+        let query = (kind == RequestCode::QueryConsumerOffset).then(|| Query::of(&request));
+        let response = match self.admit(peer, request, bytes).await {
             Ok(response) => response,
             Err(refusal) => {
+                if let Some(query) = query {
+                    peer.failed_queries.lock().add(query);
+                }
                 let is_known = connection.authenticated.is_cancelled();
                 // That is how a producer learns that it has to create a topic.
                 let is_routine =
@@ -214,21 +213,6 @@ impl Classic {
             let command = response.0.mark_response_type().set_opaque(number);
             peer.send(Response(command.set_serialize_type(encoding)));
         }
-    }
-
-    /// Like [`Classic::admit`], for a query of a group's offset. That is open from the start,
-    /// because the client may give up waiting.
-    async fn admit_query(
-        self: &Arc<Self>,
-        peer: &Arc<Peer>,
-        request: Request,
-        bytes: usize,
-    ) -> Reply<Response> {
-        let query = Query::of(&request);
-        peer.open_queries.lock().add(query);
-        let response = self.admit(peer, request, bytes).await?;
-        peer.open_queries.lock().remove(query);
-        Ok(response)
     }
 
     /// Authenticates a request, counts its memory, and answers it.

@@ -7,10 +7,10 @@
 mod admin;
 mod clients;
 mod dispatch;
+mod failed_queries;
 mod frame;
 mod lenient;
 mod locks;
-mod open_queries;
 mod peer;
 mod pull;
 mod query;

@@ -15,9 +15,9 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::acl::Account;
+use crate::classic::failed_queries::FailedQueries;
 use crate::classic::frame::{Request, Response};
 use crate::classic::lenient::{self, Constant};
-use crate::classic::open_queries::OpenQueries;
 use crate::connection::Connection;
 use crate::status::{Refusal, Reply};
 use crate::subscription::Filter;
@@ -29,7 +29,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Peer {
     pub connection: Arc<Connection>,
     pub client: Mutex<Client>,
-    pub open_queries: Mutex<OpenQueries>,
+    pub failed_queries: Mutex<FailedQueries>,
     outbox: WeakUnboundedSender<Bytes>,
     /// The requests of the broker that wait for an answer, by number.
     asked: Mutex<HashMap<i32, oneshot::Sender<Request>>>,
@@ -86,7 +86,7 @@ impl Peer {
         Self {
             connection,
             client: Mutex::default(),
-            open_queries: Mutex::default(),
+            failed_queries: Mutex::default(),
             outbox,
             asked: Mutex::default(),
         }

@@ -14,6 +14,7 @@ use spanlog::{Batch, QueueOffset};
 use crate::acl::SUB;
 use crate::broker::Broker;
 use crate::classic::clients::check_name;
+use crate::classic::failed_queries::Query;
 use crate::classic::frame::{MessageQueue, Request, Response};
 use crate::classic::peer::{Consumer, Peer};
 use crate::classic::retry::{Fate, copy_failed};
@@ -111,7 +112,7 @@ impl Classic {
 
     /// Returns the end of a queue or the offset of a time, where a new consumer may begin.
     pub async fn starting_offset(&self, peer: &Peer, request: Request) -> Reply<Response> {
-        if peer.open_queries.lock().refuses_end(&request) {
+        if peer.failed_queries.lock().take(Query::of(&request)) {
             return Err(Refusal::new(Code::HaNotAvailable, "the offset of the group is unknown"));
         }
         self.queue_offset(request).await
@@ -124,6 +125,7 @@ impl Classic {
         let topic = request.text("topic")?.to_owned();
         let has_moved = offset != self.broker.bounds(&topic, queue)?.min
             || subscription.committed.lock().await.contains_key(&queue);
+        peer.failed_queries.lock().remove(Query::of(request));
         if !subscription.is_new || has_moved {
             return Ok(Response::ok().field("offset", offset));
         }
@@ -136,10 +138,11 @@ impl Classic {
             };
             start = self.broker.blocking(find).await?;
         }
-        Ok(match start {
-            Some(offset) => Response::ok().field("offset", offset),
-            None => Response::new(ResponseCode::QueryNotFound).remark("the group is new"),
-        })
+        let Some(offset) = start else {
+            peer.failed_queries.lock().remove_queue(Query::of(request));
+            return Ok(Response::new(ResponseCode::QueryNotFound).remark("the group is new"));
+        };
+        Ok(Response::ok().field("offset", offset))
     }
 
     /// Locks or unlocks queues for an ordered consumer.

@@ -543,12 +543,12 @@ fn group_with_an_interrupted_notice() -> [Arc<Store>; 3] {
 }
 
 /// Returns a group without a leader. The third node has the entry of the deletion without the
-/// queue, and the second has neither.
+/// queue. The second has forgotten the queue, although the log has not removed the entry.
 fn group_with_a_fetched_deletion() -> [Arc<Store>; 3] {
     let [first, second, third] = group_with_an_interrupted_notice();
     // The third node fetches the leader's map. The second one keeps its own, and obeys the notice.
     elect(&first, 2, &[&second, &third]);
-    // After this record of changes, the second node no longer has to log its removal.
+    // After this record of changes, those of the second node itself count as logged.
     drop(first.cursor("jobs", "workers", CursorOptions::new()).unwrap());
     send(&first, TOPIC, 0, "");
     for follower in [&second, &third] {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rocketmq_proxy::v2::Code;
 use spanlog::jobs::Seek;
 use spanlog::read::{Boundary, Bounds, ReadStatus};
+use spanlog::report::CursorReport;
 use spanlog::{Batch, QueueOffset, ReadLimits};
 use tokio::time::Instant;
 
@@ -143,8 +144,20 @@ impl Broker {
         drop(subscription.committed.lock().await);
         let subscription = Arc::clone(subscription);
         let report = self.blocking(move |_| Ok(subscription.cursor.report()?)).await?;
-        let progress = report.queues.iter().find(|progress| progress.queue == queue);
-        Ok(progress.map_or(QueueOffset::ZERO, |found| found.acknowledged.max(found.bounds.min)))
+        Ok(first_unacknowledged(&report, queue))
+    }
+
+    /// Like [`Broker::group_offset`] in a broker that does not lead, which may lack the last
+    /// commits. Returns `None` if its store has no cursor of the group.
+    pub fn copied_offset(
+        &self,
+        group: &str,
+        topic: &str,
+        queue: u32,
+    ) -> Reply<Option<QueueOffset>> {
+        let reports = self.store.cursors()?;
+        let report = reports.iter().find(|report| report.topic == topic && report.name == group);
+        Ok(report.map(|report| first_unacknowledged(report, queue)))
     }
 
     /// Moves a group to an offset of a queue.
@@ -175,4 +188,9 @@ impl Broker {
 /// Returns the limits of one response. Its first message may be larger.
 pub fn read_limits(batch_size: u32) -> ReadLimits {
     ReadLimits::new().max_messages(batch_size.min(32) as usize).max_bytes(1 << 20)
+}
+
+fn first_unacknowledged(report: &CursorReport, queue: u32) -> QueueOffset {
+    let progress = report.queues.iter().find(|progress| progress.queue == queue);
+    progress.map_or(QueueOffset::ZERO, |found| found.acknowledged.max(found.bounds.min))
 }

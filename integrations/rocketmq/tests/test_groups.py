@@ -19,16 +19,20 @@ from clients import ClientError, Driver
 from jvm import REPOSITORY, reserve_broker_port
 from protocol import Stub, bodies, pb
 from remoting import (
+    COMMIT,
     CONSUMER_IDS,
     DELETE_TOPIC,
     HEARTBEAT,
     NO_PERMISSION,
     NO_TOPIC,
+    NOT_FOUND,
     OK,
+    QUERY_OFFSET,
     ROUTE,
     UNREGISTER,
     UPDATE_TOPIC,
     Remote,
+    queue,
 )
 from remoting import bodies as classic_bodies
 from server import HANG_TIMEOUT, Server, spanlog, wait_until
@@ -122,7 +126,7 @@ def route(node, language="JAVA"):
     # A follower closes its connections when the leader fails.
     with stub.channel, suppress(grpc.RpcError):
         queues = stub.call("QueryRoute", topic={"name": "t"}, endpoints=endpoints).message_queues
-        brokers = [queue.broker for queue in queues]
+        brokers = [one.broker for one in queues]
         return {one.name: [at.port for at in one.endpoints.addresses] for one in brokers}
 
 
@@ -337,6 +341,23 @@ def test_broker_without_a_leader_answers_routes_and_refuses_the_rest(cluster):
     cluster.remove(follower)
     expect_route([west], west=west)
     expect_queues([west], east=(2, 2, 4), west=(2, 2, 6))
+
+
+def test_a_broker_without_a_leader_answers_with_its_copy_of_an_offset(cluster):
+    """Java 4 and C++ would take a refusal to mean that their group is new."""
+    leader, follower = cluster.add_group("east", 2, LONG_LEASE)
+    remote = Remote(leader)
+    for body in b"first", b"second":
+        assert remote.send(body).code == OK
+    assert remote.call(COMMIT, **queue(commitOffset=1)).code == OK
+    assert remote.offset() == 1
+    # The follower gets the commit before this message.
+    assert remote.send(b"third").code == OK
+    cluster.remove(leader)
+    expect_route([follower], east=follower)
+    remote = Remote(follower)
+    wait_until(lambda: remote.offset() == 1)
+    assert remote.call(QUERY_OFFSET, **queue(group="unknown")).code not in (OK, NOT_FOUND)
 
 
 def test_client_without_lists_keeps_its_address_while_there_is_one_group(cluster):

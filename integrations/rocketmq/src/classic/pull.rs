@@ -1,6 +1,7 @@
 //! The requests of consumers: pulls, offsets and locks.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 
 use rocketmq_protocol::RequestCode;
@@ -11,7 +12,7 @@ use serde_json::json;
 use spanlog::read::ReadStatus;
 use spanlog::{Batch, QueueOffset};
 
-use crate::acl::SUB;
+use crate::acl::{SUB, authorize_group};
 use crate::broker::Broker;
 use crate::classic::clients::check_name;
 use crate::classic::failed_queries::Query;
@@ -120,6 +121,10 @@ impl Classic {
 
     /// Returns where a group continues. Without an offset, a consumer follows its own setting.
     pub async fn group_offset(&self, peer: &Peer, request: &Request) -> Reply<Response> {
+        if let Some(offset) = self.copied_offset(request).await? {
+            peer.failed_queries.lock().remove(Query::of(request));
+            return Ok(Response::ok().field("offset", offset));
+        }
         let (subscription, queue) = self.queue_of(request).await?;
         let offset = self.broker.group_offset(&subscription, queue).await?;
         let topic = request.text("topic")?.to_owned();
@@ -143,6 +148,20 @@ impl Classic {
             return Ok(Response::new(ResponseCode::QueryNotFound).remark("the group is new"));
         };
         Ok(Response::ok().field("offset", offset))
+    }
+
+    /// Returns the offset of a group if this broker does not lead, and has a copy of it. An old
+    /// offset only repeats messages, while a refusal or a wait can make a client skip them.
+    async fn copied_offset(&self, request: &Request) -> Reply<Option<QueueOffset>> {
+        if self.broker.is_leading.load(Acquire) {
+            return Ok(None);
+        }
+        let group = request.text("consumerGroup")?.to_owned();
+        let topic = request.text("topic")?.to_owned();
+        let queue = request.parse("queueId")?;
+        authorize_group(&group)?;
+        self.use_topic(&topic, SUB).await?;
+        self.broker.blocking(move |broker| broker.copied_offset(&group, &topic, queue)).await
     }
 
     /// Locks or unlocks queues for an ordered consumer.

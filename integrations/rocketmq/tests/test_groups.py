@@ -343,6 +343,11 @@ def test_broker_without_a_leader_answers_routes_and_refuses_the_rest(cluster):
     expect_queues([west], east=(2, 2, 4), west=(2, 2, 6))
 
 
+def acknowledged_in(node):
+    lines = spanlog("cursors", "list", "--json", "--root", node.root).splitlines()
+    return [row["acknowledged"] for line in lines for row in json.loads(line)["queues"]]
+
+
 def test_a_broker_without_a_leader_answers_with_its_copy_of_an_offset(cluster):
     """Java 4 and C++ would take a refusal to mean that their group is new."""
     leader, follower = cluster.add_group("east", 2, LONG_LEASE)
@@ -351,12 +356,11 @@ def test_a_broker_without_a_leader_answers_with_its_copy_of_an_offset(cluster):
         assert remote.send(body).code == OK
     assert remote.call(COMMIT, **queue(commitOffset=1)).code == OK
     assert remote.offset() == 1
-    # The follower gets the commit before this message.
-    assert remote.send(b"third").code == OK
+    wait_until(lambda: acknowledged_in(follower) == [1])
     cluster.remove(leader)
     expect_route([follower], east=follower)
     remote = Remote(follower)
-    wait_until(lambda: remote.offset() == 1)
+    assert remote.offset() == 1
     assert remote.call(QUERY_OFFSET, **queue(group="unknown")).code not in (OK, NOT_FOUND)
 
 

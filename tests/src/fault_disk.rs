@@ -497,6 +497,13 @@ impl FaultDisk {
         self.plan().changed.get(path).copied().unwrap_or(0)
     }
 
+    /// Returns how often files in `dir` were mapped. Requires: no conditions were set.
+    #[must_use]
+    pub fn maps_in(&self, dir: &Path) -> u64 {
+        let plan = self.plan();
+        plan.maps.iter().filter(|(path, _)| path.lock().unwrap().starts_with(dir)).count() as u64
+    }
+
     /// Pauses the next call of `operation`: it waits at the returned two-thread barrier twice.
     #[must_use]
     pub fn pause(&self, operation: Operation) -> Arc<Barrier> {

@@ -20,6 +20,7 @@ struct Traffic {
     delay: Duration,
     sockets: Vec<Arc<TcpStream>>,
     requests: Vec<u8>,
+    forwarded_bytes: u64,
 }
 
 impl Link {
@@ -63,6 +64,11 @@ impl Link {
     pub fn requests(&self) -> Vec<u8> {
         self.shared.0.lock().unwrap().requests.clone()
     }
+
+    /// Returns the number of bytes that were sent in both directions.
+    pub fn forwarded_bytes(&self) -> u64 {
+        self.shared.0.lock().unwrap().forwarded_bytes
+    }
 }
 
 impl Drop for Link {
@@ -86,6 +92,7 @@ fn forward(shared: &(Mutex<Traffic>, Condvar), [from, to]: &[Arc<TcpStream>; 2],
         if is_request {
             traffic.requests.extend(&bytes[..len]);
         }
+        traffic.forwarded_bytes += len as u64;
         let delay = traffic.delay;
         drop(traffic);
         thread::sleep(delay);

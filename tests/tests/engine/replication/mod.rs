@@ -2,6 +2,7 @@
 //! the agent of its group. `tests/cluster` has real processes, etcd and RocketMQ.
 
 mod corrupt_records;
+mod failover_cost;
 mod forgotten;
 mod healing;
 mod journal;

@@ -13,13 +13,16 @@ use spanlog_engine::engine::damage::{damaged_position, is_given_up};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{PARKED, discard, is_unreadable, private_dir};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, QueueRef, end_of_unused};
-use spanlog_engine::log::skipped_sectors;
+use spanlog_engine::log::{LogState, skipped_sectors};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 use spanlog_engine::record::MessageView;
 
 use crate::delay::record::{END_TOPIC, canceled_id, ends, is_parked, may_end};
 use crate::delay::set::{HALF, ParkedSet, lane_of, queue_of};
+
+/// A replay reads this many parked records between two calls of [`check_no_takeover`].
+const RECORDS_PER_CHECK: usize = 256;
 
 /// Returns the lanes that exist, with their queues.
 pub fn lanes(engine: &Engine) -> impl Iterator<Item = (u64, QueueRef<'_>)> {
@@ -237,7 +240,10 @@ impl ParkedSet {
     /// Returns hash, lane and offset of each parked message.
     fn index(&self, engine: &Engine) -> Result<BTreeSet<[u64; 3]>> {
         let mut index = BTreeSet::new();
-        for id in self.ids(0..=HALF) {
+        for (count, id) in (1..).zip(self.ids(0..=HALF)) {
+            if count % RECORDS_PER_CHECK == 0 {
+                check_no_takeover(engine)?;
+            }
             visit_intact(engine, id, |view| index.extend([[hashes(view)[0], id.0, id.1]]))?;
         }
         Ok(index)
@@ -264,6 +270,17 @@ impl ParkedSet {
                 break;
             }
         }
+        Ok(())
+    }
+}
+
+/// Fails with `NotLeader` if the node was elected, and its log is still fenced. Lifting the fence
+/// needs the lock of the parked messages, and discards what a replay has found.
+fn check_no_takeover(engine: &Engine) -> Result<()> {
+    let log = engine.log();
+    if log.acks().timeout().is_some() {
+        log.status().check_not(LogState::Following)
+    } else {
         Ok(())
     }
 }

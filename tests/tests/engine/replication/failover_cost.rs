@@ -7,13 +7,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::{CursorOptions, Message, ReadLimits, Store};
+use spanlog::{CursorOptions, ErrorKind, Message, ReadLimits, Store};
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::small_store::{ROOT, TOPIC};
 
 use super::link::Link;
 use super::{
-    Machine, elect, follow_at, group, lead, report, wait_for, wait_for_copy, wait_for_followers,
+    Machine, elect, follow, follow_at, group, lead, report, start_write, suspend, wait_for,
+    wait_for_copy, wait_for_followers,
 };
 
 const SEGMENT_BYTES: u64 = 4096;
@@ -43,6 +44,36 @@ fn a_failover_costs_the_same_on_a_log_that_is_ten_times_as_long() {
     assert!(long.mapped < short.mapped + margin, "{short:?} {long:?}");
     assert!(long.recovered < short.recovered + margin, "{short:?} {long:?}");
     assert!(long.sent < short.sent + margin, "{short:?} {long:?}");
+}
+
+/// The takeover needs the lock that a replay holds.
+#[test]
+fn an_elected_node_gives_up_a_replay_that_reads_all_parked_messages() {
+    const MANY: usize = 300;
+    let settings = [("clean_interval", "1h"), ("checkpoint_interval", "1h")];
+    let [old, new, third] = group::<3>().map(|machine| machine.with(&settings).open());
+    elect(&old, 1, &[&new, &third]);
+    let delayed = Message::new(TOPIC, 0, b"").delay(Duration::from_secs(86_400));
+    for _ in 0..MANY {
+        old.append(&delayed).unwrap();
+    }
+    old.append(&delayed.keys(&["canceled"])).unwrap();
+    assert_eq!(old.cancel(TOPIC, "canceled").unwrap(), 1);
+    wait_for_copy(&new, &old);
+
+    // Without the third node, the takeover cannot end.
+    suspend(&third);
+    let writer = start_write(&old, |old| old.append(&Message::new(TOPIC, 0, b"")));
+    let end = old.watermarks().unwrap().appended;
+    wait_for(&new, |report| report.flushed == end);
+    suspend(&old);
+    writer.join().unwrap().unwrap_err();
+    lead(&new, 2, &[&third]);
+    assert_eq!(new.delayed(None, usize::MAX).unwrap_err().kind(), ErrorKind::NotLeader);
+
+    follow(&third, 2, &new);
+    wait_for_followers(&new, 1);
+    assert_eq!(new.delayed(None, usize::MAX).unwrap().len(), MANY);
 }
 
 /// Kills the leader of a log with this many segments, and restarts it as a follower.

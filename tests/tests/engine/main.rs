@@ -82,6 +82,7 @@ mod sick_disks;
 mod sick_root;
 mod simulation;
 mod slow_disks;
+mod snapshots;
 mod space;
 mod state_file;
 mod topic_limits;

@@ -173,21 +173,6 @@ fn with_second_history() -> (Machine, Store, MemDisk) {
 }
 
 #[test]
-fn a_disk_from_a_snapshot_keeps_no_segment_of_another_history() {
-    let (machine, store, snapshot) = with_second_history();
-    store.close().unwrap();
-    restore_mirrors(&machine.mem, &snapshot, DIRS[0]);
-    for (path, _) in files(&snapshot, Path::new(DIRS[0])) {
-        machine.mem.write(&path, &snapshot.read(&path).unwrap().unwrap());
-    }
-    let store = machine.open(options());
-    store.scrub().unwrap();
-    settle(&machine, &store);
-    let is_right = survivors(&store).numbers == Vec::from_iter(0..2 * COUNT);
-    known_fault("old-segment-passes-for-current", is_right);
-}
-
-#[test]
 fn a_disk_from_a_snapshot_keeps_no_complete_mirror_of_another_history() {
     for is_running in [false, true] {
         let (machine, mut store, snapshot) = with_second_history();

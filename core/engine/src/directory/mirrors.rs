@@ -10,8 +10,10 @@ use crate::base::offsets::Position;
 use crate::directory::bounded_root::BoundedRoot;
 use crate::directory::directories::Directories;
 use crate::directory::drive::CALL_LIMIT;
+use crate::directory::drives::Drives;
 use crate::directory::inventory::{Inventory, remove_unnamed_files};
 use crate::directory::registry::Registry;
+use crate::directory::retention::Directory;
 use crate::directory::validity::MirrorValidity;
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, ok_unless_exhausted, store_dir_exists};
 use crate::error::{Error, ErrorKind, Result};
@@ -67,6 +69,15 @@ impl MirrorValidity {
         }
         Ok(Saved { is_in_root, folders: calls.into_iter().map(|(id, _)| id).collect() })
     }
+
+    /// Reads the copy in the folder of a directory, for [`MirrorValidity::is_rolled_back`].
+    pub(crate) fn has_rolled_back(&self, drives: &Drives, row: &Directory) -> Result<bool> {
+        if !self.received.contains_key(&row.id) {
+            return Ok(false);
+        }
+        let record = read_folder(drives, row)?.and_then(|(_, record)| record);
+        Ok(record.is_some_and(|record| self.is_rolled_back(row.id, &record)))
+    }
 }
 
 fn save_in_root(directories: &Arc<Directories>, bytes: &[u8]) -> Result<()> {
@@ -79,12 +90,19 @@ fn save_in_root(directories: &Arc<Directories>, bytes: &[u8]) -> Result<()> {
     directories.write_with_reserve(|| disk.replace(&path, bytes))
 }
 
-/// Returns the copy of the record in a `folder`, if that can be read.
-///
-/// # Errors
-/// Only a lack of process resources.
-pub(crate) fn read_record(disk: &dyn Disk, folder: &Path) -> Result<Option<Vec<u8>>> {
-    Ok(ok_unless_exhausted(disk.read(&folder.join(MIRRORS)))?.flatten())
+/// Lists the folder of a directory, and reads its copy of the record if that is possible.
+fn read_folder(
+    drives: &Drives,
+    row: &Directory,
+) -> Result<Option<(MirrorFolder, Option<Vec<u8>>)>> {
+    let id = row.id;
+    let disk = drives.disk_of(id);
+    let dir = row.path.clone();
+    drives.call_to_read(id, move || {
+        let Some(folder) = MirrorFolder::find(disk.as_ref(), id, &dir)? else { return Ok(None) };
+        let record = ok_unless_exhausted(disk.read(&folder.path.join(MIRRORS)))?.flatten();
+        Ok(Some((folder, record)))
+    })
 }
 
 /// The folder of one directory, and the mirrors in it.
@@ -197,6 +215,8 @@ pub(crate) struct FoundMirrors {
     files: Vec<SegmentLocation>,
     /// The directories that were listed, by id, with their folders.
     pub(crate) listed: BTreeMap<u64, Option<PathBuf>>,
+    /// Those that have returned to an earlier state. Their mirrors are void.
+    pub(crate) rolled_back: Vec<Directory>,
 }
 
 impl FoundMirrors {
@@ -219,37 +239,30 @@ impl FoundMirrors {
         found.is_first_use = matches!(in_root, Ok(None));
         let in_root = ok_unless_exhausted(in_root)?.flatten();
         let in_root = in_root.and_then(|bytes| MirrorValidity::decode(&bytes).ok());
-        let mut records = BTreeMap::new();
+        let mut records = Vec::new();
         let drives = directories.drives();
         for row in directories.registry().directories.into_iter().filter(|row| !row.is_missing()) {
-            let id = row.id;
-            let disk = drives.disk_of(id);
-            let listed = drives.call_to_read(id, move || {
-                let Some(folder) = MirrorFolder::find(disk.as_ref(), id, &row.path)? else {
-                    return Ok(None);
-                };
-                let record = read_record(disk.as_ref(), &folder.path)?;
-                Ok(Some((folder, record)))
-            });
-            let Some(listed) = ok_unless_exhausted(listed)? else { continue };
-            found.listed.insert(id, listed.as_ref().map(|(folder, _)| folder.path.clone()));
+            let Some(listed) = ok_unless_exhausted(read_folder(drives, &row))? else { continue };
+            found.listed.insert(row.id, listed.as_ref().map(|(folder, _)| folder.path.clone()));
             if let Some((folder, record)) = listed {
                 found.files.extend(folder.mirrors(directories.segment_len()));
                 found.is_first_use &= record.is_none();
-                records.extend(record.map(|bytes| (id, bytes)));
+                records.extend(record.map(|bytes| (row, bytes)));
             }
         }
-        let in_folders = records.values().filter_map(|bytes| MirrorValidity::decode(bytes).ok());
+        let in_folders = records.iter().filter_map(|(_, bytes)| MirrorValidity::decode(bytes).ok());
         let valid = in_root.iter().cloned().chain(in_folders);
         found.validity = valid.max_by_key(|validity| validity.number).unwrap_or_default();
-        let Some(in_root) = in_root else {
+        if in_root.is_none() {
             found.validity.durable_limit = None;
-            return Ok(found);
-        };
-        // Only that record was read before all others. A writer may have replaced them meanwhile.
-        for (&id, record) in &records {
-            if in_root.is_rolled_back(id, record) {
-                found.validity.void(id, Position::ZERO);
+        }
+        for (row, record) in records {
+            // A writer may have replaced that copy before the latest one was read.
+            if found.validity.is_rolled_back(row.id, &record)
+                && ok_unless_exhausted(found.validity.has_rolled_back(drives, &row))? != Some(false)
+            {
+                found.validity.void(row.id, Position::ZERO);
+                found.rolled_back.push(row);
             }
         }
         Ok(found)

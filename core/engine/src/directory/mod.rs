@@ -98,7 +98,7 @@ pub(crate) use manifest::{
     outdate_logged, save_manifests, save_manifests_now, set_manifest_ends, set_manifest_start,
     void_ceilings, with_logged,
 };
-pub(crate) use mirrors::{FoundMirrors, MirrorFolder, has_shape, list_stand_ins, read_record};
+pub(crate) use mirrors::{FoundMirrors, MirrorFolder, has_shape, list_stand_ins};
 pub(crate) use moving::OldFiles;
 pub(crate) use moving::keep_old_mirror;
 pub(crate) use parity::{Extent, ParityFile, STRIPE_BYTES, has_checksum, read_extents, xor};

@@ -5,8 +5,8 @@
 //! and in every folder, so that no single disk is needed to read the latest one. Only a new
 //! [`MirrorValidity::durable_limit`] goes to the root alone.
 //!
-//! The copy in a folder also proves which history its mirrors have. Each change of the history is
-//! followed by a new record, and the root knows the last one that each folder has received.
+//! The copy in a folder also proves which history its disk has. Each change of the history is
+//! followed by a new record, and later ones say which was the last that each folder has received.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -80,7 +80,7 @@ impl MirrorValidity {
     }
 
     /// Returns true if the folder of the directory `id` has returned to an earlier state, as with a
-    /// snapshot of its disk. Its mirrors may then have records that were truncated since. Requires:
+    /// snapshot of its disk. Its files may then have records that were truncated since. Requires:
     /// its `record` was read after this one.
     pub(crate) fn is_rolled_back(&self, id: u64, record: &[u8]) -> bool {
         Self::decode(record).is_ok_and(|found| Some(&found.number) < self.received.get(&id))

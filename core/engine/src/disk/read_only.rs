@@ -69,8 +69,13 @@ impl Disk for ReadOnlyDisk {
 
     fn list(&self, dir: &Path) -> Result<Vec<Entry>> {
         let mut entries = self.disk.list(dir)?;
-        for name in self.hidden.lock().iter().filter_map(|(path, _)| path.strip_prefix(dir).ok()) {
-            entries.retain(|entry| Path::new(&entry.name) != name);
+        let hidden = self.hidden.lock().clone();
+        for (path, _) in &hidden {
+            if let Ok(name) = path.strip_prefix(dir)
+                && self.is_hidden(path)
+            {
+                entries.retain(|entry| Path::new(&entry.name) != name);
+            }
         }
         Ok(entries)
     }

@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::files::segment::name::{parse_segment_file, segment_name};
 use crate::files::segment::{Mirror, Segment, SegmentList, SegmentLocation, is_mirror};
 use crate::files::{MIRRORS, private_dir};
-use crate::log::{LogState, MirrorGuard, clear_failure, review_folders};
+use crate::log::{LogState, MirrorGuard, clear_failure, review_folders, undo_rollback};
 
 /// Returns true if the store has the option `redundancy`, or has had it.
 #[must_use]
@@ -164,6 +164,8 @@ fn promote_stand_ins(engine: &Engine) {
 /// Returns to the segments of a directory, and has those removed that have expired meanwhile.
 fn take_back_files(engine: &Engine, row: &Directory) -> Result<()> {
     let log = &engine.log;
+    // Its folder was not reviewed if that has failed, or if only a probe has seen the outage.
+    undo_rollback(log, row)?;
     let drives = engine.directories.drives();
     let disk = drives.disk_of(row.id);
     let dir = row.path.clone();

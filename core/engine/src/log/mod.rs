@@ -101,7 +101,7 @@ pub(crate) use healed::{overwrite, replace_prefix, replace_unfinished, switch_to
 pub(crate) use mirrors::{
     MirrorGuard, Mirrors, NewParity, OpenMirror, ParityFlush, Room, adopt_mirror, best_target,
     create_mirror, discard_mirrors, has_unmirrored_records, no_room_for_copy, open_mirrors,
-    review_folders, update_mirrors,
+    outdated_files, review_folders, set_outdated_aside, undo_rollback, update_mirrors,
 };
 pub(crate) use prefix::{OldFile, renew_placeholder, write_placeholder};
 pub(crate) use recover::{end_of_written, lacks_only_head};

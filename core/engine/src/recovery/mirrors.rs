@@ -15,7 +15,7 @@ use crate::log::{Scan, StopReason};
 use crate::options::{OnDamage, Role};
 use crate::record::PADDING_BYTES;
 use crate::recovery::gaps::acknowledged_end;
-use crate::recovery::survey::{Survey, why_all_are_needed};
+use crate::recovery::survey::{Survey, saved_limit, why_all_are_needed};
 
 /// The bytes that are taken from a mirror at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -196,10 +196,7 @@ fn may_cut(survey: &Survey) -> bool {
 
 /// Returns the end of the last segment with a durable record, if a disk is missing.
 fn durable_limit(survey: &Survey) -> Option<Position> {
-    let limit = survey.mirrors.as_ref()?.validity.durable_limit?;
-    // A follower can move its log to a later start without a flush.
-    let reached = survey.watermarks.as_ref().map(|saved| saved.flushed.max(saved.start));
-    if survey.partial && reached <= Some(limit) && may_cut(survey) { Some(limit) } else { None }
+    saved_limit(survey).filter(|_| survey.partial && may_cut(survey))
 }
 
 /// Returns the mirror of the last missing segment with durable records, if a node may still have to

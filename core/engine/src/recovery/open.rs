@@ -128,14 +128,14 @@ pub fn open_with_gaps<T>(
         with_reserve(disk.as_ref(), &root, || restore_root(disk.as_ref(), &root, options))?;
     }
     if let Some(rewind) = rewind {
-        Survey::checked(disk, clock, &root, &options.clone().allow_offline(false), Gaps::Refused)?
-            .rewind(rewind)?;
+        let options = options.clone().allow_offline(false);
+        Survey::checked(disk, None, clock, &root, &options, Gaps::Refused)?.rewind(rewind)?;
     }
     let mut is_whole = false;
     let opened = rebuilding_bad_files(disk.as_ref(), &root, || {
         // Any file that is missing may have to be created, also on a full disk.
         with_reserve(disk.as_ref(), &root, || {
-            let survey = Survey::checked(disk, clock, &root, options, gaps)?;
+            let survey = Survey::checked(disk, None, clock, &root, options, gaps)?;
             survey.recover(clock, corrupt_records, &mut is_whole, load)
         })
     });
@@ -164,7 +164,7 @@ fn open_read_only<T>(
     ignoring_bad_files(view, &root, || {
         retry_reading(|| {
             let deleted = read_deletions(disk.as_ref(), &root)?;
-            let survey = Survey::checked(&disk, clock, &root, options, gaps)?;
+            let survey = Survey::checked(&disk, Some(view), clock, &root, options, gaps)?;
             let saved = survey.watermarks.clone();
             let opened = survey.recover(clock, false, &mut false, load)?;
             if let Some(saved) = saved {
@@ -324,15 +324,17 @@ fn extend_short_files(survey: &Survey) -> Result<bool> {
 }
 
 impl Survey {
-    /// Surveys the store at `root`, and checks that its files are valid and complete.
+    /// Surveys the store at `root`, and checks that its files are valid and complete. A
+    /// read-only store passes its `disk` as the `view` too.
     fn checked(
         disk: &Arc<dyn Disk>,
+        view: Option<&ReadOnlyDisk>,
         clock: &Arc<Clock>,
         root: &Path,
         options: &Options,
         gaps: Gaps,
     ) -> Result<Self> {
-        let mut survey = Self::new(disk, clock, root, options)?;
+        let mut survey = Self::without_outdated(disk, view, clock, root, options)?;
         while replace_bad_files(&mut survey)? {
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;

@@ -22,7 +22,7 @@ use crate::files::{
 };
 use crate::index::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_losses};
 use crate::index::consume_queue::{KnownOffsets, LastEntries, QueueStorage, Queues};
-use crate::log::{Ancestry, Descent, Scan, read_acknowledged};
+use crate::log::{Ancestry, Descent, Scan, outdated_files, read_acknowledged, set_outdated_aside};
 use crate::options::{OnDamage, OptionScope, Options, Table};
 use crate::read::retry_reading;
 
@@ -256,7 +256,8 @@ fn add_mirrors(survey: &mut Survey, start: Position) {
     }
     let mut mirrors = found.valid(&survey.directories, flushed);
     mirrors.retain(|mirror| !mirror.has_expired(start));
-    let is_partial = registry.directories.iter().any(|row| row.is_missing());
+    let is_partial =
+        registry.directories.iter().any(|row| row.is_missing()) || !found.rolled_back.is_empty();
     let mut usable = mirrors.clone();
     // A writer gives a partial mirror the name of its segment instead.
     usable.retain(|mirror| mirror.is_complete() || survey.options.read_only && is_partial);
@@ -265,6 +266,14 @@ fn add_mirrors(survey: &mut Survey, start: Position) {
         survey.snapshot = survey.directories.segments(&survey.inventory);
     }
     survey.snapshot.add_mirrors(mirrors);
+}
+
+/// Returns the durable limit of the record of the mirrors, unless the log has passed it.
+pub(super) fn saved_limit(survey: &Survey) -> Option<Position> {
+    let limit = survey.mirrors.as_ref()?.validity.durable_limit?;
+    // A follower can move its log to a later start without a flush.
+    let reached = survey.watermarks.as_ref().map(|saved| saved.flushed.max(saved.start));
+    if reached <= Some(limit) { Some(limit) } else { None }
 }
 
 /// Voids the mirrors that have positions from `end` on, durably, before the log is truncated there.
@@ -342,6 +351,35 @@ impl Survey {
                 continue;
             }
             return Ok(survey);
+        }
+    }
+
+    /// Like [`Survey::new`], without the outdated files of disks that have returned to an earlier
+    /// state. A writer sets them aside. If `disk` is a `view`, that hides them.
+    pub(super) fn without_outdated(
+        disk: &Arc<dyn Disk>,
+        view: Option<&ReadOnlyDisk>,
+        clock: &Arc<Clock>,
+        root: &Path,
+        options: &Options,
+    ) -> Result<Self> {
+        // One of those files can keep a parity from yielding the mirror that refutes another one.
+        loop {
+            let survey = Self::new(disk, clock, root, options)?;
+            let Self { directories, snapshot, mirrors, .. } = &survey;
+            let mut outdated = Vec::new();
+            for row in mirrors.iter().flat_map(|found| &found.rolled_back) {
+                outdated.extend(outdated_files(directories, snapshot, row, saved_limit(&survey))?);
+            }
+            if outdated.is_empty() {
+                return Ok(survey);
+            }
+            for found in &outdated {
+                match view {
+                    Some(view) => view.hide(&found.path),
+                    None => set_outdated_aside(directories, found)?,
+                }
+            }
         }
     }
 
@@ -467,7 +505,8 @@ impl Survey {
         options: &Options,
     ) -> Result<Self> {
         let disk: Arc<dyn Disk> = view.clone();
-        ignoring_bad_files(view, root, || retry_reading(|| Self::new(&disk, clock, root, options)))
+        let survey = || Self::without_outdated(&disk, Some(view), clock, root, options);
+        ignoring_bad_files(view, root, || retry_reading(survey))
     }
 
     /// Fails with `Closed` in a forked child, which has none of the files.

@@ -1,9 +1,9 @@
 //! Nodes with mirrors, which continue after a crash without any one of their disks.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::internal::disk::Disk;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::report::Protection;
 use spanlog::{ErrorKind, Message, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
@@ -17,6 +17,7 @@ use super::{
 };
 use crate::active_disk::active_directory;
 use crate::mirrors::{protection, restore_mirrors};
+use crate::snapshots::restore_disk;
 
 const ACKNOWLEDGED: &str = "/store/.spanlog/acknowledged";
 
@@ -106,8 +107,9 @@ fn members_that_all_lack_their_active_disk_elect_a_leader() {
     check(&stores[0], 0..140);
 }
 
-#[test]
-fn no_mirror_of_a_snapshot_from_before_a_truncation_is_valid() {
+/// Lets a leader lose its role, and replace a record that is not acknowledged by five others.
+/// `prepare` is called before the truncation. Returns its machine, and a snapshot from then.
+fn with_truncated_record(prepare: impl FnOnce(&Machine, &Store)) -> (Machine, MemDisk) {
     let [first, second, third] = group();
     let machine = first.on_three_disks("mirror");
     let [old, new, third] = [&machine, &second, &third].map(Machine::open);
@@ -117,10 +119,25 @@ fn no_mirror_of_a_snapshot_from_before_a_truncation_is_valid() {
     suspend(&old);
     write.join().unwrap().unwrap_err();
     let snapshot = machine.disk.kill();
+    prepare(&machine, &old);
     elect(&new, 2, &[&old, &third]);
     append(&new, 0..5);
     wait_for_copy(&old, &new);
     old.close().unwrap();
+    (machine, snapshot)
+}
+
+#[test]
+fn no_segment_of_a_snapshot_from_before_a_truncation_is_used() {
+    let mut active = PathBuf::new();
+    let (machine, snapshot) = with_truncated_record(|_, store| active = active_directory(store));
+    restore_disk(&machine.disk, &snapshot, active.to_str().unwrap());
+    check_returned(&machine, 5);
+}
+
+#[test]
+fn no_mirror_of_a_snapshot_from_before_a_truncation_is_valid() {
+    let (machine, snapshot) = with_truncated_record(|_, _| {});
     DIRS.iter().for_each(|dir| restore_mirrors(&machine.disk, &snapshot, dir));
     assert_eq!(machine.open_read_only().inspect().unwrap().files.mirror_bytes, 0);
 }

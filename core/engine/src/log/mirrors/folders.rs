@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::guard::{MirrorGuard, is_on, lacks_records, limit_for};
+use super::outdated::undo_rollback;
 use super::state::OpenMirror;
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
 use crate::directory::{
-    Extent, FoundMirrors, MirrorFolder, has_shape, keep_old_mirror, read_extents, read_record,
-    remove_mirrors, remove_unnamed_files, span_of,
+    Extent, FoundMirrors, MirrorFolder, has_shape, keep_old_mirror, read_extents, remove_mirrors,
+    remove_unnamed_files, span_of,
 };
 use crate::disk::{Access, File, PAGE_BYTES, parent_of};
 use crate::error::{Error, ErrorKind, Result};
@@ -254,11 +255,7 @@ fn review(log: &Log, row: &Directory, mut valid_end: Position, is_on: bool) -> R
         }
         Ok(Some(folder))
     })?;
-    if let Some(folder) = &folder
-        && Position::ZERO < valid_end
-        && is_rolled_back(log, id, &folder.path)?
-    {
-        MirrorGuard::new(log).void(id, Position::ZERO);
+    if undo_rollback(log, row)? {
         valid_end = Position::ZERO;
     }
     let mut path = folder.as_ref().map(|folder| folder.path.clone());
@@ -293,16 +290,6 @@ fn review(log: &Log, row: &Directory, mut valid_end: Position, is_on: bool) -> R
         path = None;
     }
     Ok(add(log, id, valid_end, path, valid))
-}
-
-/// Returns true if the `folder` of the directory `id` has an older record than it has received.
-fn is_rolled_back(log: &Log, id: u64, folder: &Path) -> Result<bool> {
-    let validity = MirrorGuard::new(log).state.validity.clone();
-    let drives = log.directories.drives();
-    let disk = drives.disk_of(id);
-    let folder = folder.to_owned();
-    let record = drives.call_to_read(id, move || read_record(disk.as_ref(), &folder))?;
-    Ok(record.is_some_and(|record| validity.is_rolled_back(id, &record)))
 }
 
 fn remove_void(log: &Log, found: &SegmentLocation) -> Result<()> {

@@ -12,9 +12,11 @@
 //! | `write.rs` | the part of each flush that writes and names them |
 //! | `parity.rs` | writes the parity of a group, which yields a mirror of each member |
 //! | `folders.rs` | lists the folders: when the log is opened, and when a disk returns |
+//! | `outdated.rs` | compares the segments of a disk from a snapshot with their mirrors |
 
 mod folders;
 mod guard;
+mod outdated;
 mod parity;
 mod state;
 mod transfer;
@@ -22,6 +24,7 @@ mod write;
 
 pub(crate) use folders::{has_unmirrored_records, open_mirrors, review_folders};
 pub(crate) use guard::{MirrorGuard, discard_mirrors};
+pub(crate) use outdated::{outdated_files, set_outdated_aside, undo_rollback};
 pub(crate) use parity::{NewParity, ParityFlush};
 pub(crate) use state::{Mirrors, OpenMirror};
 pub(crate) use write::{

@@ -13,7 +13,7 @@ use spanlog::repair::{RepairAction, RepairPlan, Verification};
 use spanlog::report::Protection;
 use spanlog::{Durability, ErrorKind, Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
-use spanlog_tests::known_faults::known_fault;
+use spanlog_tests::known_faults::known_limit;
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, check, files, fixed_clock, open, options, survivors,
@@ -305,24 +305,28 @@ fn a_segment_whose_durable_records_have_no_mirror_is_awaited() {
     check(&store, 0..20);
 }
 
-/// Only the disk that is missing has learned that the mirror is void.
+/// Only the disk that is missing has learned that the mirror is void. If the other directory is in
+/// the root, a store that refused this flush would stop for a single disk.
 #[test]
 fn a_flush_that_neither_the_root_nor_a_second_disk_has_seen_is_awaited() {
-    let machine = Machine::default();
-    let options = bare_options().directory(DIRS[0]).directory(DIRS[1]);
-    let store = machine.open(options.redundancy(Redundancy::Mirror));
-    append(&store, 0..5);
-    store.flush().unwrap();
-    let active = active_directory(&store);
-    let other = mount_of(&mirror_files(machine.mem.as_ref())[0]);
-    let failing = vec![ROOT.into(), other];
-    machine.disk.set_conditions(Conditions { failing, ..Conditions::default() });
-    store.append_durable(&Message::new(TOPIC, 0, b"paid")).unwrap();
-    let machine = restarted(&machine, machine.mem.kill());
-    machine.set_unmounted(Some(&active));
-    let store = machine.open(bare_options().allow_offline(true));
-    known_fault("last-working-disk-is-not-awaited", !store.losses().unwrap().is_empty());
-    check(&store, 0..5);
+    for second in [DIRS[1], "/store/log"] {
+        let machine = Machine::default();
+        let options = bare_options().directory(DIRS[0]).directory(second);
+        let store = machine.open(options.redundancy(Redundancy::Mirror));
+        append(&store, 0..5);
+        store.flush().unwrap();
+        let active = active_directory(&store);
+        assert_eq!(active, Path::new(DIRS[0]));
+        let failing = vec![ROOT.into(), second.into()];
+        machine.disk.set_conditions(Conditions { failing, ..Conditions::default() });
+        store.append_durable(&Message::new(TOPIC, 0, b"paid")).unwrap();
+        assert_ne!(protection(&store), Protection::Protected);
+        let machine = restarted(&machine, machine.mem.kill());
+        machine.set_unmounted(Some(&active));
+        let store = machine.open(bare_options().allow_offline(true));
+        known_limit("last-working-disk-is-not-awaited", !store.losses().unwrap().is_empty());
+        check(&store, 0..5);
+    }
 }
 
 #[test]

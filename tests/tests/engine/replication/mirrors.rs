@@ -16,7 +16,7 @@ use super::{
     wait_for_copy, wait_for_followers,
 };
 use crate::active_disk::active_directory;
-use crate::mirrors::{protection, restore_mirrors};
+use crate::mirrors::{mirror_files, mount_of, protection, restore_mirrors};
 use crate::snapshots::restore_disk;
 
 const ACKNOWLEDGED: &str = "/store/.spanlog/acknowledged";
@@ -140,6 +140,19 @@ fn no_mirror_of_a_snapshot_from_before_a_truncation_is_valid() {
     let (machine, snapshot) = with_truncated_record(|_, _| {});
     DIRS.iter().for_each(|dir| restore_mirrors(&machine.disk, &snapshot, dir));
     assert_eq!(machine.open_read_only().inspect().unwrap().files.mirror_bytes, 0);
+}
+
+#[test]
+fn a_folder_that_was_too_full_to_record_a_truncation_has_no_valid_mirror_from_before() {
+    let mut full = PathBuf::new();
+    let (machine, snapshot) = with_truncated_record(|machine, _| {
+        full = mount_of(&mirror_files(machine.disk.as_ref())[0]);
+        machine.disk.set_capacity(&full, 1);
+    });
+    let mirror_bytes = || machine.open_read_only().inspect().unwrap().files.mirror_bytes;
+    let before = mirror_bytes();
+    restore_mirrors(&machine.disk, &snapshot, full.to_str().unwrap());
+    assert_eq!(mirror_bytes(), before);
 }
 
 #[test]

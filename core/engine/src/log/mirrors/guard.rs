@@ -246,7 +246,18 @@ pub(crate) fn discard_mirrors(log: &Log, positions: &Range<Position>) -> Result<
     }
     guard.save_flaws()?;
     // An earlier snapshot of a folder has the discarded files, and must not have the last record.
-    if let Err(error) = guard.write_validity() {
+    let outcome = guard.write_validity().and_then(|informed| {
+        // A folder that has missed it, as on a full disk, looks like its snapshot. A truncation has
+        // left it no later mirrors, so it loses nothing if those are void until it gets a record.
+        let is_truncation = positions.end == Position::MAX_STORED;
+        for (id, end) in guard.state.validity.ends.clone() {
+            if is_truncation && positions.start < end && !informed.contains(&id) {
+                guard.void(id, positions.start);
+            }
+        }
+        guard.save()
+    });
+    if let Err(error) = outcome {
         log::debug!("cannot record that the mirrors have changed: {error}");
     }
     Ok(())

@@ -133,6 +133,9 @@ fn corrects_mirror_of_another_history(count: usize) -> bool {
     store.append_durable(&Message::new("orders", 0, b"shipped")).unwrap();
     settle(&machine, &store);
     assert_eq!(protection(&store), Protection::Protected);
+    let is_aside = |(path, _): &(PathBuf, u64)| path.to_string_lossy().contains("aside");
+    let is_kept = files(machine.mem.as_ref(), Path::new("/")).iter().any(is_aside);
+    assert!(is_kept || count < 3, "a mirror that is long enough may be the right one");
     let segment = store.segments().unwrap().remove(0).path;
     let mirror = mirror_of(machine.mem.as_ref(), &segment);
     machine.mem.read(&mirror).unwrap() == machine.mem.read(&segment).unwrap()
@@ -776,28 +779,61 @@ fn the_capacity_counts_the_mirrors() {
     assert_eq!(protection(&store), Protection::Protected);
 }
 
+const CAPACITY: u64 = 8 << 20;
+
+fn append_large(store: &Store) {
+    store.append_durable(&Message::new("t", 0, &[7; 20_000])).unwrap();
+}
+
+/// Returns a store that uses most of its capacity, and a directory that it does not write now.
+fn nearly_full() -> (Machine, Store, &'static Path) {
+    let machine = Machine::default();
+    let store = machine.open(mirrored().segment_size(1 << 16).capacity(CAPACITY).move_rate(0));
+    while store.inspect().unwrap().store_bytes < CAPACITY / 100 * 78 {
+        append_large(&store);
+    }
+    let idle = DIRS.into_iter().map(Path::new).find(|dir| active_directory(&store) != *dir);
+    (machine, store, idle.unwrap())
+}
+
 #[test]
 fn the_capacity_counts_no_mirror_that_a_rebuild_replaces() {
-    let machine = Machine::default();
-    let capacity = 8 << 20;
-    let store = machine.open(mirrored().segment_size(1 << 16).capacity(capacity).move_rate(0));
-    while store.inspect().unwrap().store_bytes < capacity / 100 * 78 {
-        store.append_durable(&Message::new("t", 0, &[7; 20_000])).unwrap();
+    for is_reopened in [false, true] {
+        let (machine, mut store, idle) = nearly_full();
+        if is_reopened {
+            store.close().unwrap();
+        }
+        machine.set_unmounted(Some(idle));
+        if is_reopened {
+            store = machine.open(bare_options().segment_size(1 << 16));
+        }
+        settle(&machine, &store);
+        machine.clock.advance(GRACE_MS);
+        settle(&machine, &store);
+        assert_eq!(protection(&store), Protection::Protected);
+        let bytes = store.inspect().unwrap().store_bytes;
+        assert!(is_reopened || bytes > CAPACITY / 100 * 85, "all files exceed `force`");
+        machine.end_faults();
+        for _ in 0..5 {
+            machine.probe_after(&store, 11_000);
+            store.run(Task::Clean).unwrap();
+            store.run(Task::Move).unwrap();
+        }
+        assert_eq!(store.watermarks().unwrap().start, Position::ZERO);
     }
-    let idle = DIRS.iter().find(|dir| active_directory(&store) != Path::new(dir)).unwrap();
-    machine.set_unmounted(Some(Path::new(idle)));
-    settle(&machine, &store);
-    machine.clock.advance(GRACE_MS);
-    settle(&machine, &store);
-    assert_eq!(protection(&store), Protection::Protected);
-    assert!(store.inspect().unwrap().store_bytes > capacity / 100 * 85, "all files exceed `force`");
+}
+
+#[test]
+fn appends_leave_the_room_of_missing_mirrors_in_the_capacity() {
+    let (machine, store, idle) = nearly_full();
+    machine.set_unmounted(Some(idle));
+    machine.probe_after(&store, 1000);
+    while store.watermarks().unwrap().start == Position::ZERO {
+        append_large(&store);
+    }
     machine.end_faults();
-    for _ in 0..5 {
-        machine.probe_after(&store, 11_000);
-        store.run(Task::Clean).unwrap();
-        store.run(Task::Move).unwrap();
-    }
-    assert_eq!(store.watermarks().unwrap().start, Position::ZERO);
+    settle(&machine, &store);
+    assert!(store.inspect().unwrap().store_bytes <= CAPACITY);
 }
 
 #[test]

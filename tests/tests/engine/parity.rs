@@ -21,7 +21,9 @@ use spanlog_tests::small_store::{
 
 use crate::active_disk::check_sound;
 use crate::losses::{back_up, update_backup};
-use crate::mirrors::{GRACE_MS, mirror_files, mount_of, protection, restarted, settle};
+use crate::mirrors::{
+    GRACE_MS, mirror_files, mount_of, protection, restarted, restore_mirrors, settle,
+};
 
 const SEGMENT_BYTES: u64 = 16_384;
 /// They fill about twenty segments.
@@ -550,6 +552,24 @@ fn a_truncation_is_not_undone_by_a_parity() {
     check(&store, 0..COUNT);
     settle(&machine, &store);
     assert_protected(&machine, &store);
+}
+
+#[test]
+fn a_void_parity_is_set_aside_while_a_member_is_missing() {
+    let (machine, store) = filled(4, |options| options);
+    let (_, parity) = parities(&machine).remove(0);
+    let member = mount_of(&path_of(&store, 1));
+    let bytes = machine.mem.read(&parity).unwrap();
+    store.close().unwrap();
+    let snapshot = machine.mem.kill();
+    let options = bare_options().segment_size(SEGMENT_BYTES).queue_file_size(4000);
+    machine.open(options.clone()).close().unwrap();
+    restore_mirrors(&machine.mem, &snapshot, mount_of(&parity).to_str().unwrap());
+    machine.set_unmounted(Some(&member));
+    let _store = machine.open(options.allow_offline(true));
+    assert_eq!(machine.mem.read(&parity).unwrap(), None);
+    let kept = files(machine.mem.as_ref(), &mount_of(&parity));
+    assert!(kept.iter().any(|(path, _)| machine.mem.read(path).unwrap() == bytes));
 }
 
 #[test]

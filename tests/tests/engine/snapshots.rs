@@ -10,10 +10,10 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::report::Protection;
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::{DIRS, Machine};
-use spanlog_tests::small_store::{ROOT, append, check, files, options, survivors};
+use spanlog_tests::small_store::{ROOT, append, check, files, open, options, survivors};
 
 use crate::active_disk::check_sound;
-use crate::mirrors::{GRACE_MS, protection, restarted, settle};
+use crate::mirrors::{GRACE_MS, mirror_files, mount_of, protection, restarted, settle};
 
 /// The messages before the truncation fill about three segments.
 const KEPT: u32 = 40;
@@ -106,6 +106,22 @@ fn an_open_store_takes_back_no_segment_of_another_history() {
     }
 }
 
+/// No probe has seen an outage. Only the failure of the open mirror has its disk reviewed.
+#[test]
+fn an_open_store_leaves_an_outdated_file_that_it_still_uses() {
+    let (machine, store, snapshot) = with_second_history(Redundancy::Mirror, 160);
+    let mut mirrors = mirror_files(machine.mem.as_ref()).into_iter();
+    let partial = mirrors.find(|path| path.extension().is_some_and(|one| one == "part")).unwrap();
+    restore_disk(&machine.mem, &snapshot, mount_of(&partial).to_str().unwrap());
+    append(&store, 160..161);
+    store.flush().unwrap();
+    settle(&machine, &store);
+    assert!(
+        store.segments().unwrap().iter().all(|one| machine.mem.stat(&one.path).unwrap().is_some())
+    );
+    check(&store, 0..161);
+}
+
 /// The indexes agree with the old segments, and only the other folders know a later record.
 #[test]
 fn a_disk_from_a_snapshot_may_have_the_root_too() {
@@ -116,6 +132,32 @@ fn a_disk_from_a_snapshot_may_have_the_root_too() {
         restore_disk(&machine.mem, &snapshot, ROOT);
         check_recovers(&machine, &machine.open(options()), 0..160);
     }
+}
+
+/// The root expects records that were truncated. A new one has no such expectation.
+#[test]
+fn a_root_from_a_snapshot_does_not_make_the_log_longer() {
+    for (dir, end) in DIRS.into_iter().flat_map(|dir| [(dir, KEPT), (dir, 80)]) {
+        println!("{dir}, {end} messages");
+        let (machine, store, snapshot) = with_second_history(Redundancy::Mirror, end);
+        store.close().unwrap();
+        restore_disk(&machine.mem, &snapshot, dir);
+        restore_disk(&machine.mem, &snapshot, ROOT);
+        known_fault("old-disk-stops-an-opening", open(&machine.disk, options()).is_ok());
+        machine.mem.lose(Path::new(ROOT));
+        check_recovers(&machine, &machine.open(options().adopt(true)), 0..end);
+    }
+}
+
+#[test]
+fn a_snapshot_that_is_mounted_read_only_stops_no_opening() {
+    let (machine, store, snapshot) = with_second_history(Redundancy::Mirror, 160);
+    store.close().unwrap();
+    restore_disk(&machine.mem, &snapshot, DIRS[0]);
+    machine.mem.set_read_only(Path::new(DIRS[0]), true);
+    known_fault("old-disk-stops-an-opening", open(&machine.disk, options()).is_ok());
+    machine.set_unmounted(Some(Path::new(DIRS[0])));
+    check(&machine.open(options()), 0..160);
 }
 
 #[test]

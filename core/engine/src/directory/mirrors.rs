@@ -217,6 +217,8 @@ pub(crate) struct FoundMirrors {
     pub(crate) listed: BTreeMap<u64, Option<PathBuf>>,
     /// Those that have returned to an earlier state. Their mirrors are void.
     pub(crate) rolled_back: Vec<Directory>,
+    /// True if the root may have returned with them, and describe a log that was truncated since.
+    pub(crate) is_root_rolled_back: bool,
 }
 
 impl FoundMirrors {
@@ -265,6 +267,8 @@ impl FoundMirrors {
                 found.rolled_back.push(row);
             }
         }
+        found.is_root_rolled_back = !found.rolled_back.is_empty()
+            && in_root.is_some_and(|in_root| in_root.number < found.validity.number);
         Ok(found)
     }
 
@@ -315,12 +319,13 @@ impl FoundMirrors {
 }
 
 /// Adds the `mirrors` to an inventory for which it has no file. Returns true if there were any.
+/// It `is_partial` if a disk is missing or has returned to an earlier state.
 pub(crate) fn list_stand_ins(
     inventory: &mut Inventory,
     registry: &Registry,
     mirrors: &[Arc<Mirror>],
+    is_partial: bool,
 ) -> bool {
-    let is_partial = registry.directories.iter().any(|row| row.is_missing());
     let segments = &mut inventory.segments;
     let count = segments.len();
     let mut mirrors = mirrors.to_vec();

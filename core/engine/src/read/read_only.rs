@@ -755,7 +755,7 @@ impl ReadOnlyView {
         mirrors.retain(|one| one.file.end() <= range.end);
         // A partial mirror may lack records that were read from the file.
         mirrors.retain(|one| one.is_complete() || snapshot.find(one.file.base()).is_none());
-        list_stand_ins(inventory, &registry, &mirrors);
+        list_stand_ins(inventory, &registry, &mirrors, is_partial);
         Ok(())
     }
 

@@ -203,7 +203,12 @@ fn durable_limit(survey: &Survey) -> Option<Position> {
 /// truncate that. So it cannot merely stand in.
 fn unacknowledged_mirror(survey: &Survey) -> Option<&Arc<Mirror>> {
     let start = survey.acknowledged.map(|_| acknowledged_end(survey))?;
-    let gap = survey.snapshot.gaps_in(start..durable_limit(survey)?).pop()?;
+    let mut end = durable_limit(survey);
+    if !survey.mirrors.as_ref()?.rolled_back.is_empty() && may_cut(survey) {
+        // Such a disk lacks segments although it is not missing. The limit may be as old.
+        end = saved_limit(survey).max(survey.snapshot.last().map(|last| last.base()));
+    }
+    let gap = survey.snapshot.gaps_in(start..end?).pop()?;
     survey.snapshot.mirrors_in(&gap).iter().find(|mirror| {
         let file = &mirror.file;
         file.end() == gap.end

@@ -254,7 +254,8 @@ fn add_mirrors(survey: &mut Survey, start: Position) {
         // A broker has continued the log, and knows no mirrors.
         found.validity.void_all(Position::new(flushed.get().saturating_sub(BROKER_SEGMENTS * len)));
     }
-    let mut mirrors = found.valid(&survey.directories, flushed);
+    let durable = if found.is_root_rolled_back { Position::ZERO } else { flushed };
+    let mut mirrors = found.valid(&survey.directories, durable);
     mirrors.retain(|mirror| !mirror.has_expired(start));
     let is_partial =
         registry.directories.iter().any(|row| row.is_missing()) || !found.rolled_back.is_empty();
@@ -262,7 +263,7 @@ fn add_mirrors(survey: &mut Survey, start: Position) {
     // A writer gives a partial mirror the name of its segment instead.
     usable.retain(|mirror| mirror.is_complete() || survey.options.read_only && is_partial);
     usable.retain(|mirror| survey.acknowledged.is_none_or(|end| mirror.file.end() <= end));
-    if list_stand_ins(&mut survey.inventory, &registry, &usable) {
+    if list_stand_ins(&mut survey.inventory, &registry, &usable, is_partial) {
         survey.snapshot = survey.directories.segments(&survey.inventory);
     }
     survey.snapshot.add_mirrors(mirrors);
@@ -368,8 +369,12 @@ impl Survey {
             let survey = Self::new(disk, clock, root, options)?;
             let Self { directories, snapshot, mirrors, .. } = &survey;
             let mut outdated = Vec::new();
+            let limit = match mirrors {
+                Some(found) if found.is_root_rolled_back => found.validity.durable_limit,
+                _ => saved_limit(&survey),
+            };
             for row in mirrors.iter().flat_map(|found| &found.rolled_back) {
-                outdated.extend(outdated_files(directories, snapshot, row, saved_limit(&survey))?);
+                outdated.extend(outdated_files(directories, snapshot, row, limit)?);
             }
             if outdated.is_empty() {
                 return Ok(survey);

@@ -9,7 +9,7 @@ use spanlog::{ErrorKind, Message, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::DIRS;
-use spanlog_tests::small_store::{append, check};
+use spanlog_tests::small_store::{ROOT, append, check};
 
 use super::{
     Machine, elect, elect_linked, group, pair, report, start_write, suspend, wait_for,
@@ -107,7 +107,7 @@ fn members_that_all_lack_their_active_disk_elect_a_leader() {
     check(&stores[0], 0..140);
 }
 
-/// Lets a leader lose its role, and replace a record that is not acknowledged by five others.
+/// Lets a leader lose its role, and replace a record that is not acknowledged by 40 others.
 /// `prepare` is called before the truncation. Returns its machine, and a snapshot from then.
 fn with_truncated_record(prepare: impl FnOnce(&Machine, &Store)) -> (Machine, MemDisk) {
     let [first, second, third] = group();
@@ -121,7 +121,7 @@ fn with_truncated_record(prepare: impl FnOnce(&Machine, &Store)) -> (Machine, Me
     let snapshot = machine.disk.kill();
     prepare(&machine, &old);
     elect(&new, 2, &[&old, &third]);
-    append(&new, 0..5);
+    append(&new, 0..40);
     wait_for_copy(&old, &new);
     old.close().unwrap();
     (machine, snapshot)
@@ -131,8 +131,17 @@ fn with_truncated_record(prepare: impl FnOnce(&Machine, &Store)) -> (Machine, Me
 fn no_segment_of_a_snapshot_from_before_a_truncation_is_used() {
     let mut active = PathBuf::new();
     let (machine, snapshot) = with_truncated_record(|_, store| active = active_directory(store));
-    restore_disk(&machine.disk, &snapshot, active.to_str().unwrap());
-    check_returned(&machine, 5);
+    let mut mounts = vec![active.to_str().unwrap()];
+    for with_root in [false, true] {
+        println!("with the root: {with_root}");
+        let machine = machine.with_disk(machine.disk.kill());
+        mounts.extend(with_root.then_some(ROOT));
+        mounts.iter().for_each(|mount| restore_disk(&machine.disk, &snapshot, mount));
+        machine.open().close().unwrap();
+        // An old root does not know that the messages were acknowledged.
+        machine.disk.lose(Path::new(ACKNOWLEDGED));
+        check(&machine.open_read_only(), 0..40);
+    }
 }
 
 #[test]
@@ -149,6 +158,8 @@ fn a_folder_that_was_too_full_to_record_a_truncation_has_no_valid_mirror_from_be
         full = mount_of(&mirror_files(machine.disk.as_ref())[0]);
         machine.disk.set_capacity(&full, 1);
     });
+    // The review of an opening must not make the folder valid again.
+    machine.open().close().unwrap();
     let mirror_bytes = || machine.open_read_only().inspect().unwrap().files.mirror_bytes;
     let before = mirror_bytes();
     restore_mirrors(&machine.disk, &snapshot, full.to_str().unwrap());

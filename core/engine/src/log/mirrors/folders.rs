@@ -345,15 +345,22 @@ fn validate(log: &Log, emptied: &[(Directory, Position)], is_on: bool) -> Result
                 guard.state.is_unsaved |= guard.state.validity.void(row.id, Position::ZERO)
             }
             Some(Some(_)) if is_on && is_unchanged && row.is_writer() => {
-                guard.state.validity.ends.insert(row.id, Position::MAX_STORED);
                 raised.push((row.id, *valid_end));
             }
             _ => {}
         }
     }
+    // A snapshot of a folder may have the void mirrors, and only a later record tells it apart.
+    let ends = guard.state.validity.ends.clone();
+    let was_voided = |id: &u64| ends.get(id).is_some_and(|end| *end < Position::MAX_STORED);
+    if raised.iter().any(|(id, _)| was_voided(id)) {
+        let informed = guard.write_validity()?;
+        raised.retain(|(id, _)| !was_voided(id) || informed.contains(id));
+    }
     if raised.is_empty() {
         return guard.save();
     }
+    guard.state.validity.ends.extend(raised.iter().map(|(id, _)| (*id, Position::MAX_STORED)));
     let written = guard.write_validity();
     // A directory has to have the record itself, because any other one may die.
     for (id, valid_end) in raised {

@@ -247,15 +247,18 @@ pub(crate) fn discard_mirrors(log: &Log, positions: &Range<Position>) -> Result<
     guard.save_flaws()?;
     // An earlier snapshot of a folder has the discarded files, and must not have the last record.
     let outcome = guard.write_validity().and_then(|informed| {
+        if positions.end < Position::MAX_STORED {
+            return Ok(());
+        }
         // A folder that has missed it, as on a full disk, looks like its snapshot. A truncation has
         // left it no later mirrors, so it loses nothing if those are void until it gets a record.
-        let is_truncation = positions.end == Position::MAX_STORED;
         for (id, end) in guard.state.validity.ends.clone() {
-            if is_truncation && positions.start < end && !informed.contains(&id) {
+            if positions.start < end && !informed.contains(&id) {
                 guard.void(id, positions.start);
             }
         }
-        guard.save()
+        // So far, only the root knows who has received it, and may be in the same snapshot.
+        guard.write_validity().map(drop)
     });
     if let Err(error) = outcome {
         log::debug!("cannot record that the mirrors have changed: {error}");

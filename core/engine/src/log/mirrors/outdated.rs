@@ -34,16 +34,37 @@ pub(crate) fn undo_rollback(log: &Log, row: &Directory) -> Result<bool> {
         return Ok(false);
     }
     MirrorGuard::new(log).void(row.id, Position::ZERO);
-    for found in outdated_files(directories, &log.snapshot(), row, validity.durable_limit)? {
-        // The directory takes segments as soon as it is back, and they are ahead of their mirrors.
-        let is_written = |one: &Arc<Segment>| one.path() == found.path && flushed < one.end();
-        if !log.snapshot().find(found.base).is_some_and(is_written) {
-            set_outdated_aside(directories, &found)?;
+    let limit = validity.durable_limit.filter(|limit| flushed <= *limit);
+    for found in outdated_files(directories, &log.snapshot(), row, limit)? {
+        match log.snapshot().find(found.base).filter(|one| one.path() == found.path) {
+            // The directory takes segments as soon as it is back. They are ahead of their mirrors.
+            Some(used) if flushed < used.end() => continue,
+            Some(used) => switch_to_mirror(log, used)?,
+            None => {}
         }
+        set_outdated_aside(directories, &found)?;
     }
     // A full or read-only folder keeps its old record, and must not be checked again and again.
     MirrorGuard::new(log).state.validity.received.remove(&row.id);
     Ok(true)
+}
+
+/// Lets a mirror stand in for an outdated file that the log still uses.
+///
+/// # Errors
+/// `Offline` if none may yet, because a node may have to truncate the segment.
+fn switch_to_mirror(log: &Log, used: &Arc<Segment>) -> Result<()> {
+    let snapshot = log.snapshot();
+    let mut mirrors = snapshot.mirrors_at(used.base()).iter();
+    if let Some(mirror) = mirrors.find(|one| one.is_complete() && !one.is_flawed())
+        && used.end() <= log.acknowledged_end()
+        && snapshot.prefix_at(used.base()).is_none()
+        && log.install(&log.directories.segment(mirror.file.location()), Some(used))
+    {
+        log.damage.doubt_all();
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::Offline, "the log uses an outdated file").at(used.path()))
 }
 
 /// Returns the outdated files of a directory that has returned to an earlier state. `segments` have
@@ -70,7 +91,8 @@ pub(crate) fn outdated_files(
         let is_outdated = if durable_limit.is_some_and(|limit| limit <= base) {
             let disk = drives.disk_of(row.id);
             let file = found.clone();
-            drives.call_to_read(row.id, move || holds_records(disk.as_ref(), &file))?
+            let has_any = drives.call_to_read(row.id, move || holds_records(disk.as_ref(), &file));
+            ok_unless_exhausted(has_any)? != Some(false)
         } else {
             is_superseded(directories, segments, &found)?
         };
@@ -118,26 +140,23 @@ fn is_superseded(
     Ok(false)
 }
 
-/// Returns true if `found` does not end like `mirror`, and that can take its place. Two histories
-/// never agree again, so the last page vouches for all earlier ones.
+/// Returns true if `found` differs from `mirror`, and that has all its records. Two histories never
+/// agree again, so the last page shows a truncation. The first one shows a prefix.
 fn refutes(directories: &Directories, mirror: &Mirror, found: &SegmentLocation) -> Result<bool> {
-    let drives = directories.drives();
     let file = &mirror.file;
     let written = written_bytes(directories, file)?;
     // Any bytes may follow a padding, but no record follows the last one of a partial mirror.
     let end = if mirror.is_complete() { written } else { written + HEAD_BYTES };
+    let first_page = 0..written.min(PAGE_BYTES);
     let last_page = written.saturating_sub(PAGE_BYTES)..end.min(found.len);
-    let actual = read_extents(drives, vec![Extent::of(found, last_page.clone())]);
-    let expected = read(directories, file, last_page)?;
-    if ok_unless_exhausted(actual)?.is_some_and(|pages| pages[0] == expected) {
-        return Ok(false);
+    for page in [last_page, first_page] {
+        let actual = read_extents(directories.drives(), vec![Extent::of(found, page.clone())]);
+        let expected = read(directories, file, page)?;
+        if ok_unless_exhausted(actual)?.is_none_or(|pages| pages[0] != expected) {
+            return Ok(mirror.end() <= end_of_records(directories, file, file.base()..file.end())?);
+        }
     }
-    let mut needed = mirror.end();
-    if !mirror.is_complete() {
-        // The root may be as old as the file, and expect the truncated records.
-        needed = needed.min(file.base() + written);
-    }
-    Ok(needed <= end_of_records(directories, file, file.base()..file.end())?)
+    Ok(false)
 }
 
 /// Returns the offset after the last byte of `file` that is not zero.

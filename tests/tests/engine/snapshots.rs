@@ -12,7 +12,7 @@ use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{ROOT, append, check, files, open, options, survivors};
 
-use crate::active_disk::check_sound;
+use crate::active_disk::{active_directory, check_sound};
 use crate::mirrors::{GRACE_MS, mirror_files, mount_of, protection, restarted, settle};
 
 /// The messages before the truncation fill about three segments.
@@ -120,6 +120,29 @@ fn an_open_store_leaves_an_outdated_file_that_it_still_uses() {
         store.segments().unwrap().iter().all(|one| machine.mem.stat(&one.path).unwrap().is_some())
     );
     check(&store, 0..161);
+}
+
+#[test]
+fn the_old_file_of_a_failover_does_not_take_the_place_of_its_outdated_copy() {
+    let machine = Machine::default();
+    let store = machine.open(options().redundancy(Redundancy::Mirror));
+    append(&store, 0..3);
+    store.flush().unwrap();
+    let failed = active_directory(&store);
+    machine.shut_down(&failed);
+    append(&store, 3..5);
+    store.flush().unwrap();
+    settle(&machine, &store);
+    let copy = active_directory(&store);
+    store.close().unwrap();
+    let snapshot = machine.mem.kill();
+    machine.set_unmounted(Some(&failed));
+    let store = machine.open(options());
+    append(&store, 5..KEPT);
+    store.close().unwrap();
+    machine.end_faults();
+    restore_disk(&machine.mem, &snapshot, copy.to_str().unwrap());
+    check_recovers(&machine, &machine.open(options()), 0..KEPT);
 }
 
 /// The indexes agree with the old segments, and only the other folders know a later record.

@@ -19,7 +19,8 @@ use super::new_root::restore_checkpoint;
 use super::offsets::former_starts;
 use super::renewal::renew_unfinished;
 use super::survey::{
-    Gaps, Refetch, fetches_gaps, is_new_root, may_continue_partly, why_all_are_needed,
+    Gaps, Refetch, fetches_gaps, is_new_root, may_continue_partly, survey_without_outdated,
+    why_all_are_needed,
 };
 use super::unwritten::first_unwritten;
 use crate::base::offsets::Position;
@@ -334,7 +335,7 @@ impl Survey {
         options: &Options,
         gaps: Gaps,
     ) -> Result<Self> {
-        let mut survey = Self::without_outdated(disk, view, clock, root, options)?;
+        let mut survey = survey_without_outdated(disk, view, clock, root, options)?;
         while replace_bad_files(&mut survey)? {
             drop(survey);
             survey = Self::new(disk, clock, root, options)?;

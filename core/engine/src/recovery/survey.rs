@@ -15,7 +15,7 @@ use crate::directory::{
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk, process_number};
 use crate::error::{Error, ErrorKind, Result};
-use crate::files::segment::{Budget, SegmentList};
+use crate::files::segment::{Budget, SegmentList, SegmentLocation};
 use crate::files::{
     ABORT, ACKNOWLEDGED, BATCH_QUEUES, CATALOGUE, CHECKPOINT, DESTROYING, FLOORS, KEYS, LOCK,
     LOSSES, OFFSET_TABLE, QUEUES, SAVED, SOURCE, WATERMARKS, ignoring_bad_files, private_dir,
@@ -269,6 +269,56 @@ fn add_mirrors(survey: &mut Survey, start: Position) {
     survey.snapshot.add_mirrors(mirrors);
 }
 
+/// Like [`Survey::new`], without the outdated files of disks that have returned to an earlier
+/// state. A writer sets them aside. If `disk` is a `view`, that hides them.
+pub(super) fn survey_without_outdated(
+    disk: &Arc<dyn Disk>,
+    view: Option<&ReadOnlyDisk>,
+    clock: &Arc<Clock>,
+    root: &Path,
+    options: &Options,
+) -> Result<Survey> {
+    // One of those files can keep a parity from yielding the mirror that refutes another one.
+    loop {
+        let survey = Survey::new(disk, clock, root, options)?;
+        let outdated = all_outdated_files(&survey)?;
+        if outdated.is_empty() {
+            return Ok(survey);
+        }
+        for found in &outdated {
+            match view {
+                Some(view) => view.hide(&found.path),
+                None => set_outdated_aside(&survey.directories, found)?,
+            }
+        }
+    }
+}
+
+/// Returns those files. The old file of a failover precedes its copy, whose place it would take.
+fn all_outdated_files(survey: &Survey) -> Result<Vec<SegmentLocation>> {
+    let Survey { directories, snapshot, .. } = survey;
+    let mut outdated: Vec<SegmentLocation> = Vec::new();
+    let Some(mirrors) = &survey.mirrors else { return Ok(outdated) };
+    let is_root_old = mirrors.is_root_rolled_back;
+    let limit = if is_root_old { mirrors.validity.durable_limit } else { saved_limit(survey) };
+    for row in &mirrors.rolled_back {
+        for found in outdated_files(directories, snapshot, row, limit)? {
+            let base = found.base;
+            let mut files = Vec::new();
+            if let Some(saved) = &survey.watermarks
+                && snapshot.find(base).is_some_and(|used| used.path() == found.path)
+            {
+                let has_failed = |id| id != row.id && saved.has_failed(id, base);
+                files = directories.drives().files_in(base, has_failed)?;
+            }
+            files.push(found);
+            files.retain(|file| outdated.iter().all(|known| known.path != file.path));
+            outdated.extend(files);
+        }
+    }
+    Ok(outdated)
+}
+
 /// Returns the durable limit of the record of the mirrors, unless the log has passed it.
 pub(super) fn saved_limit(survey: &Survey) -> Option<Position> {
     let limit = survey.mirrors.as_ref()?.validity.durable_limit?;
@@ -352,39 +402,6 @@ impl Survey {
                 continue;
             }
             return Ok(survey);
-        }
-    }
-
-    /// Like [`Survey::new`], without the outdated files of disks that have returned to an earlier
-    /// state. A writer sets them aside. If `disk` is a `view`, that hides them.
-    pub(super) fn without_outdated(
-        disk: &Arc<dyn Disk>,
-        view: Option<&ReadOnlyDisk>,
-        clock: &Arc<Clock>,
-        root: &Path,
-        options: &Options,
-    ) -> Result<Self> {
-        // One of those files can keep a parity from yielding the mirror that refutes another one.
-        loop {
-            let survey = Self::new(disk, clock, root, options)?;
-            let Self { directories, snapshot, mirrors, .. } = &survey;
-            let mut outdated = Vec::new();
-            let limit = match mirrors {
-                Some(found) if found.is_root_rolled_back => found.validity.durable_limit,
-                _ => saved_limit(&survey),
-            };
-            for row in mirrors.iter().flat_map(|found| &found.rolled_back) {
-                outdated.extend(outdated_files(directories, snapshot, row, limit)?);
-            }
-            if outdated.is_empty() {
-                return Ok(survey);
-            }
-            for found in &outdated {
-                match view {
-                    Some(view) => view.hide(&found.path),
-                    None => set_outdated_aside(directories, found)?,
-                }
-            }
         }
     }
 
@@ -510,7 +527,7 @@ impl Survey {
         options: &Options,
     ) -> Result<Self> {
         let disk: Arc<dyn Disk> = view.clone();
-        let survey = || Self::without_outdated(&disk, Some(view), clock, root, options);
+        let survey = || survey_without_outdated(&disk, Some(view), clock, root, options);
         ignoring_bad_files(view, root, || retry_reading(survey))
     }
 

@@ -11,7 +11,7 @@ use super::guard::MirrorGuard;
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
 use crate::directory::{Directories, Extent, has_shape, holds_records, read_extents};
-use crate::disk::{EntryKind, PAGE_BYTES, ok_unless_exhausted};
+use crate::disk::{EntryKind, PAGE_BYTES, is_device_error, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::parse_segment_file;
 use crate::files::segment::{Mirror, Segment, SegmentList, SegmentLocation, is_mirror, used_bytes};
@@ -92,7 +92,7 @@ pub(crate) fn outdated_files(
             let disk = drives.disk_of(row.id);
             let file = found.clone();
             let has_any = drives.call_to_read(row.id, move || holds_records(disk.as_ref(), &file));
-            ok_unless_exhausted(has_any)? != Some(false)
+            or_bad_sector(has_any)?
         } else {
             is_superseded(directories, segments, &found)?
         };
@@ -133,30 +133,50 @@ fn is_superseded(
         return Ok(true);
     }
     for mirror in segments.mirrors_at(found.base).iter().filter(|one| !one.is_flawed()) {
-        if ok_unless_exhausted(refutes(directories, mirror, found))? == Some(true) {
+        if refutes(directories, segments, mirror, found)? {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Returns true if `found` differs from `mirror`, and that has all its records. Two histories never
-/// agree again, so the last page shows a truncation. The first one shows a prefix.
-fn refutes(directories: &Directories, mirror: &Mirror, found: &SegmentLocation) -> Result<bool> {
+/// Returns true if `found` differs from `mirror`, and that has all its records.
+///
+/// # Errors
+/// Those of the disk of `found`, apart from a bad sector. A mirror that fails refutes nothing.
+fn refutes(
+    directories: &Directories,
+    segments: &SegmentList,
+    mirror: &Mirror,
+    found: &SegmentLocation,
+) -> Result<bool> {
     let file = &mirror.file;
-    let written = written_bytes(directories, file)?;
+    let Some(written) = ok_unless_exhausted(written_bytes(directories, file))? else {
+        return Ok(false);
+    };
     // Any bytes may follow a padding, but no record follows the last one of a partial mirror.
     let end = if mirror.is_complete() { written } else { written + HEAD_BYTES };
-    let first_page = 0..written.min(PAGE_BYTES);
+    // Two histories never agree again, so the last page shows a truncation.
     let last_page = written.saturating_sub(PAGE_BYTES)..end.min(found.len);
-    for page in [last_page, first_page] {
+    // The first one shows a prefix that was completed since.
+    let first_page = segments.prefix_at(found.base).is_none().then(|| 0..written.min(PAGE_BYTES));
+    for page in first_page.into_iter().chain([last_page]) {
         let actual = read_extents(directories.drives(), vec![Extent::of(found, page.clone())]);
-        let expected = read(directories, file, page)?;
-        if ok_unless_exhausted(actual)?.is_none_or(|pages| pages[0] != expected) {
-            return Ok(mirror.end() <= end_of_records(directories, file, file.base()..file.end())?);
+        let Some(expected) = ok_unless_exhausted(read(directories, file, page))? else { break };
+        if or_bad_sector(actual.map(|pages| pages[0] != expected))? {
+            let valid_end = end_of_records(directories, file, file.base()..file.end());
+            return Ok(ok_unless_exhausted(valid_end)? >= Some(mirror.end()));
         }
     }
     Ok(false)
+}
+
+/// Takes a file with a bad sector for outdated. A disk that does not answer proves nothing.
+fn or_bad_sector(is_outdated: Result<bool>) -> Result<bool> {
+    match is_outdated {
+        Err(error) if is_device_error(&error) => Ok(true),
+        outcome => outcome,
+    }
 }
 
 /// Returns the offset after the last byte of `file` that is not zero.

@@ -295,7 +295,7 @@ impl<'a> StoreCopy<'a> {
         if let Some(update) = self.update {
             update.log.save_losses()?;
             engine.lineage().save(self.ancestry.clone())?;
-            let healed = update.log.heal();
+            let healed = update.log.heal(|| target.parking.withdraw_snapshot());
             // Any new record may have ended a parked message, and an error may follow some.
             if !matches!(healed, Ok(0)) {
                 target.parking.forget()?;
@@ -308,6 +308,7 @@ impl<'a> StoreCopy<'a> {
                 self.report_omission(ErrorKind::Offline, range);
             }
         }
+        target.parking.save_copy(&self.source.engine, &self.moment.parked);
         self.is_done = true;
         self.omission.take().map_or(Ok(()), Err)
     }

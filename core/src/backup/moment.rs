@@ -13,6 +13,7 @@ use spanlog_engine::options::Durability;
 use spanlog_engine::read::check_end_is_readable;
 
 use super::durable::{lost_by_flush, make_durable};
+use crate::delay::ParkedSet;
 use crate::journal::{Content, Deletions, forgotten_ms};
 use crate::store::LocalStore;
 
@@ -39,6 +40,8 @@ pub struct Moment {
     pub origins: BTreeMap<(String, u32), Position>,
     /// The offsets below which the store has no parked messages.
     pub parked_starts: NextOffsets,
+    /// The snapshot of the parked messages. It is not later than `end`, and may be empty.
+    pub parked: ParkedSet,
 }
 
 impl Moment {
@@ -57,6 +60,7 @@ impl Moment {
         let parked_starts = store.parking.starts();
         let start = log.start();
         store.wait_indexed()?;
+        let parked = store.parking.saved();
         // A name that is forgotten meanwhile would have offsets from two of its uses.
         let read_ends = || -> Result<_> {
             let current = engine.queues().deletions();
@@ -93,6 +97,7 @@ impl Moment {
             has_forgotten,
             origins,
             parked_starts,
+            parked: if parked.position <= end { parked } else { ParkedSet::default() },
         })
     }
 }

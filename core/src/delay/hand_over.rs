@@ -32,8 +32,10 @@ impl ParkingState {
         if has_broker && is_parking {
             self.write_broker_files()?;
         }
-        let is_due = is_parking && !self.set.is_unused()
-            || self.has_unsaved_ends && needs_snapshots(&self.engine);
+        // A follower may have received ends since its last replay.
+        let is_in_use = !self.set.is_unused();
+        let may_lack_ends = self.has_unsaved_ends || !is_leading && is_in_use;
+        let is_due = is_parking && is_in_use || may_lack_ends && needs_snapshots(&self.engine);
         if is_due && let Err(error) = self.save() {
             log::warn!("the next open has to find the parked messages in the log: {error}");
         }

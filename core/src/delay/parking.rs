@@ -16,9 +16,9 @@ use spanlog_engine::record::Message;
 use crate::delay::append::write_delayed;
 use crate::delay::deliver::deliver_step;
 use crate::delay::hand_over::has_broker;
-use crate::delay::replay::{lanes, remove_snapshot};
+use crate::delay::replay::{lanes, read_snapshot, remove_snapshot};
 use crate::delay::saving::needs_snapshots;
-use crate::delay::set::lane_of;
+use crate::delay::set::{ParkedSet, lane_of};
 use crate::delay::state::ParkingState;
 use crate::delay::vacate::Parked;
 
@@ -68,7 +68,9 @@ impl Parking {
     pub fn set_fenced(&self, is_fenced: bool) {
         let mut state = self.lock();
         self.engine.log().raw().set_fenced(is_fenced);
+        let has_unsaved_ends = state.has_unsaved_ends;
         *state = ParkingState::new(&self.engine, self.may_deliver);
+        state.has_unsaved_ends = has_unsaved_ends;
         self.notifier.notify_always();
     }
 
@@ -102,6 +104,15 @@ impl Parking {
         remove_snapshot(&self.engine)
     }
 
+    /// Removes the snapshot before records are healed, so that no crash leaves one that has missed
+    /// them. Its ends stay in memory, for [`Parking::save_copy`] if nothing changes.
+    pub fn withdraw_snapshot(&self) -> Result<()> {
+        self.catch_up();
+        let mut state = self.lock();
+        state.has_unsaved_ends = true;
+        remove_snapshot(&self.engine)
+    }
+
     /// Returns the offsets below which retention has deleted the records of the parking topics.
     pub fn starts(&self) -> NextOffsets {
         let mut starts = NextOffsets::new();
@@ -127,7 +138,6 @@ impl Parking {
         if later.is_empty() {
             return Ok(());
         }
-        remove_snapshot(&self.engine)?;
         state.stop_delivering();
         let mut ends = self.engine.queues().deletions();
         ends.extend(later);
@@ -145,8 +155,15 @@ impl Parking {
     /// Saves the ends that the next checkpoint will pass. After a failure,
     /// [`Parking::save_after_pause`] tries again.
     pub fn save_before_checkpoint(&self) {
-        if needs_snapshots(&self.engine)
-            && let Err(error) = self.lock().save_before_checkpoint()
+        if !needs_snapshots(&self.engine) {
+            return;
+        }
+        // The holder of the lock may be waiting for followers. A node needs no such order, because
+        // its replay has a corrupt record healed.
+        let is_node = self.engine.log().acks().are_required();
+        let state = if is_node { self.state.try_lock() } else { Some(self.lock()) };
+        if let Some(mut state) = state
+            && let Err(error) = state.save_before_checkpoint()
         {
             log::debug!("cannot save the parked messages before a checkpoint: {error}");
         }
@@ -159,6 +176,24 @@ impl Parking {
             && let Err(error) = state.save_after_pause()
         {
             log::debug!("cannot save the parked messages yet: {error}");
+        }
+    }
+
+    /// Returns the snapshot, or an empty one if it cannot be used.
+    pub fn saved(&self) -> ParkedSet {
+        if lanes(&self.engine).next().is_none() {
+            return ParkedSet::default();
+        }
+        read_snapshot(&self.engine).ok().flatten().unwrap_or_default()
+    }
+
+    /// Saves the ends in a complete copy of `source`, including those that only its `saved`
+    /// snapshot has. Requires: the store does not deliver, and its log reaches that snapshot.
+    pub fn save_copy(&self, source: &Engine, saved: &ParkedSet) {
+        if needs_snapshots(&self.engine)
+            && let Err(error) = self.lock().save_copy(source, saved)
+        {
+            log::warn!("only the log of the copy has the ends of its parked messages: {error}");
         }
     }
 

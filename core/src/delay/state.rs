@@ -10,7 +10,7 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::engine::losses::are_queues_provisional;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::rebuilding_bad_files;
-use spanlog_engine::log::LogState;
+use spanlog_engine::log::{LogState, is_replicated};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::record::{Message, MessageView, property};
 
@@ -115,7 +115,7 @@ impl ParkingState {
 
     /// Has the effect of `deliver=false` until the store is closed.
     pub fn stop_delivering(&mut self) {
-        *self = Self::new(&self.engine, false);
+        *self = Self { changed_to: self.changed_to, ..Self::new(&self.engine, false) };
     }
 
     /// Adds the messages that were parked since the last call. The set then has all of them.
@@ -174,11 +174,8 @@ impl ParkingState {
             return Ok(());
         }
         if !engine.options().read_only {
-            // Before the first replay, a store that delivers has ended no message itself, so it
-            // need not wait for followers.
-            let log = engine.log();
-            let end = if self.delivers { log.acknowledged_end() } else { log.appended() };
-            engine.flush_and_index_to(end)?;
+            // Only the ends that this store has appended are worth waiting for followers.
+            engine.flush_and_index_to(engine.log().acknowledged_end().max(self.changed_to))?;
         }
         let known = if matches!(self.coverage, Coverage::None) {
             let snapshot = read_snapshot(engine)?.unwrap_or_default();
@@ -195,7 +192,8 @@ impl ParkingState {
             Err(error) => return Err(error),
         };
         self.changed_to = self.set.position;
-        self.has_unsaved_ends |= self.delivers && self.set.is_dirty;
+        let keeps_ends = self.delivers || is_replicated(engine.log());
+        self.has_unsaved_ends |= keeps_ends && self.set.is_dirty;
         if self.check_complete().is_ok() {
             self.save_replayed();
         }
@@ -216,13 +214,9 @@ impl ParkingState {
         {
             return;
         }
-        let mut saved = engine.log().flush_range(self.durable_to..position);
-        if saved.is_ok() {
-            saved = engine.disk().replace(&snapshot_path(engine), &self.set.encode());
-        }
-        match saved {
-            Ok(()) => self.note_saved(),
-            Err(error) => log::debug!("cannot save the parked messages: {error}"),
+        let flushed = engine.log().flush_range(self.durable_to..position);
+        if let Err(error) = flushed.and_then(|()| self.write_snapshot()) {
+            log::debug!("cannot save the parked messages: {error}");
         }
     }
 
@@ -232,27 +226,30 @@ impl ParkingState {
         if are_queues_provisional(&self.engine) {
             return Ok(());
         }
-        let position = self.engine.log().appended();
-        self.wait_acknowledged(position)?;
+        self.wait_acknowledged(self.changed_to)?;
+        let position = self.engine.log().acknowledged_end();
         self.refresh()?;
         self.engine.log().flush_range(self.durable_to..self.engine.log().appended())?;
         // Any other store has just replayed the log.
         if self.delivers {
             self.set.position = position;
         }
+        self.write_snapshot()
+    }
+
+    /// Requires: the records that the set relies on are durable and acknowledged.
+    fn write_snapshot(&mut self) -> Result<()> {
+        // An opening discards a snapshot that is ahead of the saved watermark.
+        self.engine.log().acks().sync()?;
         let snapshot = self.set.encode();
         let disk = self.engine.disk().as_ref();
         let path = snapshot_path(&self.engine);
         rebuilding_bad_files(disk, self.engine.root(), || disk.replace(&path, &snapshot))?;
         self.saved_bytes = snapshot.len() as u64;
-        self.note_saved();
-        Ok(())
-    }
-
-    fn note_saved(&mut self) {
         self.saved_to = self.set.position;
         self.has_unsaved_ends = false;
         self.set.is_dirty = false;
+        Ok(())
     }
 
     /// Returns what keeps the parked messages from being deleted. If they are unknown, it keeps

@@ -6,14 +6,17 @@ use std::time::Duration;
 
 use spanlog::config::OnDamage;
 use spanlog::embedding::{Next, Task};
+use spanlog::internal::disk::MemDisk;
 use spanlog::{Message, Options, Position, Store};
-use spanlog_tests::fault_disk::Conditions;
-use spanlog_tests::known_faults::{known_fault, known_limit};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::known_faults::known_limit;
 use spanlog_tests::machine::Machine;
+use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{self, TOPIC};
 
+use crate::active_disk::bring_back;
 use crate::bridges::without;
-use crate::known_faults::open_backup;
+use crate::known_faults::{abandon, copy, open_backup};
 use crate::losses::update_backup;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -185,19 +188,93 @@ fn a_corrupt_cancellation_still_cancels_after_a_command_has_closed_the_store() {
     }
 }
 
+/// Returns the number of parked messages in `/backup`.
+fn parked_in_backup(disk: &Arc<MemDisk>) -> usize {
+    let backup = open_backup(disk, "/backup");
+    backup.transactions(Duration::ZERO, 9).unwrap().len() + backup.delayed(None, 9).unwrap().len()
+}
+
 #[test]
-fn a_corrupt_cancellation_in_a_backup_still_cancels() {
+fn a_corrupt_end_in_a_backup_still_ends_its_message() {
+    for (number, ending) in ENDINGS.into_iter().enumerate() {
+        let machine = Machine::default();
+        let store = machine.open(small_store::options());
+        store.append(&late().keys(&[]).delay(Duration::from_secs(3600))).unwrap();
+        let positions = end(&machine, &store, ending);
+        update_backup(&machine.mem, &store, "/backup");
+        let path = open_backup(&machine.mem, "/backup").segments().unwrap().remove(0).path;
+        for position in positions {
+            machine.mem.flip(&path, position.get() + 5, 1).unwrap();
+        }
+        assert_eq!(parked_in_backup(&machine.mem), 1, "ending {number}");
+    }
+}
+
+#[test]
+fn an_end_that_is_corrupt_in_the_source_still_ends_its_message_in_a_backup() {
+    for (number, ending) in ENDINGS.into_iter().enumerate() {
+        let machine = Machine::default();
+        let store = machine.open(small_store::options().on_damage(OnDamage::Skip));
+        store.append(&late().keys(&[]).delay(Duration::from_secs(3600))).unwrap();
+        let positions = end(&machine, &store, ending);
+        store.run(Task::Checkpoint).unwrap();
+        for position in positions {
+            machine.mem.flip(&store.segments().unwrap()[0].path, position.get() + 5, 1).unwrap();
+        }
+        update_backup(&machine.mem, &store, "/backup");
+        assert_eq!(parked_in_backup(&machine.mem), 1, "ending {number}");
+    }
+}
+
+/// The backup lacks a later segment, which could have had an end of the message.
+#[test]
+fn a_backup_keeps_a_parked_message_that_only_its_source_has_lost() {
     let machine = Machine::default();
     let store = machine.open(small_store::options());
-    let cancellation = ENDINGS[0](&machine, &store);
-    store.append(&Message::new("other", 0, b"later")).unwrap();
-    store.flush().unwrap();
-    store.run(Task::Checkpoint).unwrap();
+    store.append(&late()).unwrap();
     update_backup(&machine.mem, &store, "/backup");
-    let path = open_backup(&machine.mem, "/backup").segments().unwrap().remove(0).path;
-    machine.mem.flip(&path, cancellation.get() + 5, 1).unwrap();
-    let parked = open_backup(&machine.mem, "/backup").delayed(None, 9).unwrap();
-    known_fault("damage-undoes-a-cancellation", parked.is_empty());
+    small_store::append(&store, 0..90);
+    let first = store.segments().unwrap().remove(0).path;
+    store.close().unwrap();
+    let store = abandon(&machine.mem, first.parent().unwrap());
+    store.run(Task::Deliver).unwrap();
+    store.close().unwrap();
+    let store = small_store::open(&machine.mem, small_store::bare_options()).unwrap();
+    update_backup(&machine.mem, &store, "/backup");
+    assert_eq!(parked_in_backup(&machine.mem), 1);
+}
+
+/// The first update has the cancellation, but not the message that it ends.
+#[test]
+fn an_interrupted_healing_of_a_backup_parks_no_message_again() {
+    let machine = Machine::default();
+    let store = machine.open(small_store::options());
+    store.append(&late()).unwrap();
+    small_store::append(&store, 0..20);
+    assert_eq!(store.cancel(TOPIC, "key").unwrap(), 1);
+    let first = store.segments().unwrap().remove(0).path;
+    store.close().unwrap();
+    machine.set_unmounted(first.parent());
+    let open = |disk: &Arc<FaultDisk>| {
+        small_store::open(disk, small_store::bare_options().deliver(false)).unwrap()
+    };
+    let incomplete = Arc::new(MemDisk::new());
+    let store = machine.open(small_store::options().allow_offline(true));
+    copy(&store, &open(&Arc::new(FaultDisk::new(incomplete.clone())))).unwrap();
+    bring_back(&machine, &store);
+    for nth in (1..).step_by(stride(5)) {
+        let mem = Arc::new(incomplete.kill());
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        let backup = open(&disk);
+        disk.fail_from(nth);
+        drop(copy(&store, &backup));
+        let backup = open(&Arc::new(FaultDisk::new(Arc::new(mem.kill()))));
+        copy(&store, &backup).unwrap();
+        assert_eq!(backup.delayed(None, 9).unwrap(), [], "call {nth}");
+        if disk.fired().is_empty() {
+            break;
+        }
+    }
 }
 
 #[test]

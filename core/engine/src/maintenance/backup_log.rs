@@ -238,8 +238,9 @@ impl<'a> BackupLog<'a> {
     }
 
     /// Adds what earlier updates had to leave out, and replaces what is known to be damaged, as far
-    /// as the source has it now. Returns the number of segments that have changed.
-    pub fn heal(self) -> Result<u64> {
+    /// as the source has it now. Returns the number of segments that have changed. Calls `prepare`
+    /// first if any may change.
+    pub fn heal(self, prepare: impl FnOnce() -> Result<()>) -> Result<u64> {
         review_damage(self.engine);
         let deleted = Position::ZERO..self.source.log.start();
         // Its list of damage may be outdated, so those records are tried.
@@ -249,6 +250,7 @@ impl<'a> BackupLog<'a> {
         if ranges.is_empty() {
             return Ok(0);
         }
+        prepare()?;
         Ok(heal_ranges(self.engine, &ranges, &[&self], None)?.segments)
     }
 }

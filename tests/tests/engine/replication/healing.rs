@@ -225,6 +225,47 @@ fn a_corrupt_rollback_does_not_open_its_transaction_again() {
 }
 
 #[test]
+fn a_rollback_that_is_corrupt_on_all_nodes_does_not_open_its_transaction_again() {
+    let machines = group::<2>();
+    let stores = machines.each_ref().map(Machine::open);
+    let [leader, follower] = &stores;
+    elect(leader, 1, &[follower]);
+    let id = leader.prepare(&Message::new("decided", 0, b"")).unwrap();
+    wait_for_copy(follower, leader);
+    assert_eq!(follower.transactions(Duration::ZERO, 9).unwrap().len(), 1);
+    let rollback = leader.watermarks().unwrap().appended;
+    leader.rollback(&id).unwrap();
+    append(leader, 0..3);
+    wait_for_copy(follower, leader);
+    for (machine, store) in machines.iter().zip(&stores) {
+        store.close().unwrap();
+        flip(machine, rollback);
+        assert_eq!(machine.open().transactions(Duration::ZERO, 9).unwrap().len(), 0);
+    }
+}
+
+#[test]
+fn running_nodes_save_the_ends_of_parked_messages() {
+    let machines = group::<2>().map(|machine| machine.with(&[("checkpoint_interval", "10ms")]));
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&follower]);
+    let ids = ["open", "decided"].map(|topic| leader.prepare(&Message::new(topic, 0, b"")));
+    let rollback = leader.watermarks().unwrap().appended;
+    leader.rollback(ids[1].as_ref().unwrap()).unwrap();
+    wait_for_copy(&follower, &leader);
+    let count = |store: Store| store.transactions(Duration::ZERO, 9).map(|open| open.len());
+    // This replays the log, as the next round of cleaning would.
+    follower.transactions(Duration::ZERO, 9).unwrap();
+    for machine in &machines {
+        wait_for(&leader, |_| {
+            let crashed = Machine { options: bare_options().read_only(true), ..machine.crashed() };
+            flip(&crashed, rollback);
+            matches!(crashed.try_open().and_then(count), Ok(1))
+        });
+    }
+}
+
+#[test]
 fn keys_that_were_indexed_from_a_corrupt_record_are_indexed_again() {
     let machines = group::<2>();
     let disk = &machines[1].disk;

@@ -346,7 +346,7 @@ impl Acks {
     }
 
     /// Flushes the file of the watermark, if there is one.
-    pub(crate) fn sync(&self) -> Result<()> {
+    pub fn sync(&self) -> Result<()> {
         let Some(file) = self.state.lock().file.clone() else { return Ok(()) };
         file.sync()
     }

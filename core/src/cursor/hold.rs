@@ -13,6 +13,7 @@ use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
 use spanlog_engine::options::millis;
+use spanlog_engine::read::needed_position;
 
 use crate::cursor::awaited::first_awaited;
 use crate::cursor::entry::Entry;
@@ -160,7 +161,7 @@ impl Needs {
         let settings = &self.settings;
         let position = |queue: Option<&Arc<ConsumeQueue>>, offset: Option<u64>| {
             let queue = queue?;
-            match queue.position_from(QueueOffset::new(offset?)) {
+            match needed_position(engine, queue, QueueOffset::new(offset?)) {
                 Ok(None) if queue.has_unindexed() => stuck_at,
                 Ok(first) => first,
                 Err(_) => Some(engine.log().start()),

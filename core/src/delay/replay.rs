@@ -15,7 +15,7 @@ use spanlog_engine::files::{PARKED, discard, is_unreadable, private_dir};
 use spanlog_engine::index::consume_queue::{ConsumeQueue, QueueRef, end_of_unused};
 use spanlog_engine::log::{LogState, skipped_sectors};
 use spanlog_engine::options::OnDamage;
-use spanlog_engine::read::{ReadLimits, Stored, read_queue};
+use spanlog_engine::read::{ReadLimits, Stored, needed_position, read_queue};
 use spanlog_engine::record::MessageView;
 
 use crate::delay::record::{END_TOPIC, canceled_id, ends, is_parked, may_end};
@@ -119,7 +119,8 @@ impl ParkedSet {
     pub fn oldest(&self, engine: &Engine) -> Result<Option<(Position, u64)>> {
         let mut found = Vec::new();
         for (lane, queue) in lanes(engine) {
-            found.extend(queue.position_from(QueueOffset::new(self.first(lane)))?.zip(Some(lane)));
+            let first = QueueOffset::new(self.first(lane));
+            found.extend(needed_position(engine, &queue, first)?.zip(Some(lane)));
         }
         Ok(found.into_iter().min())
     }

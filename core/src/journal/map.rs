@@ -22,6 +22,7 @@ use spanlog_engine::index::consume_queue::{ConsumeQueue, set_expired};
 use spanlog_engine::log::{LogState, Purpose};
 use spanlog_engine::maintenance::cleaner::Hold;
 use spanlog_engine::options::{Options as EngineOptions, Origin};
+use spanlog_engine::read::needed_position;
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::{Deletions, FORGOTTEN_BEFORE, SLAVE_END, forgetting_time};
@@ -984,7 +985,8 @@ impl Hold for Journal {
         if saves_all.unwrap_or(false) && self.flush().is_ok() {
             return Vec::new();
         }
-        let first = queue.position_from(QueueOffset::ZERO).unwrap_or(Some(Position::ZERO));
+        let first =
+            needed_position(engine, &queue, QueueOffset::ZERO).unwrap_or(Some(Position::ZERO));
         Vec::from_iter(first.map(|first| Holder::new(Reason::KeptForUnreadableCursors, first)))
     }
 }

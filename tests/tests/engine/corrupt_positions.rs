@@ -2,16 +2,18 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::jobs::Seek;
 use spanlog::read::KeyQuery;
-use spanlog::{ErrorKind, Message, Position, Store};
+use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, Store};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::small_store::{
     QUEUES, ROOT, TOPIC, append, bare_options, files, open, options, survivors, try_append,
 };
 
-use crate::known_faults::abandon;
+use crate::known_faults::{abandon, trim_all};
 
 /// They fill about seven segments.
 const COUNT: u32 = 90;
@@ -105,6 +107,57 @@ fn retention_keeps_the_first_message_whose_entry_points_just_before_the_start() 
     let found = survivors(&store);
     let is_noticed = found.numbers.contains(&first) || !found.errors.is_empty();
     known_fault("corrupt-index-hides-messages", is_noticed);
+}
+
+/// Returns a store with a cursor that needs only the messages from number `first` on.
+fn with_cursor(first: u32) -> (Arc<MemDisk>, Store) {
+    let (disk, _) = filled();
+    let store = open(&disk, bare_options()).unwrap();
+    // Such a limit keeps the jobs from being moved.
+    let cursor = store.cursor(TOPIC, "team", CursorOptions::new().hold_bytes(1 << 30)).unwrap();
+    for number in first..first + QUEUES {
+        let offset = QueueOffset::new((number / QUEUES).into());
+        cursor.seek(Seek::Offset { queue: number % QUEUES, offset }).unwrap();
+    }
+    (disk, store)
+}
+
+#[test]
+fn a_cursor_holds_a_message_whose_entry_is_raised() {
+    let number = first_from(&filled().1, 2 * 4096) - 1;
+    for position in [5 * 4096, 1 << 40, 1 << 63] {
+        let (disk, store) = with_cursor(number);
+        set_position(&disk, number, position);
+        trim_all(&store);
+        store.scrub().unwrap();
+        trim_all(&store);
+        assert_eq!(store.watermarks().unwrap().start.get(), 4096, "{position}");
+    }
+}
+
+#[test]
+fn a_cursor_holds_a_message_whose_entry_is_raised_but_in_order() {
+    let number = first_from(&filled().1, 2 * 4096) - 1;
+    let (disk, store) = with_cursor(number);
+    set_position(&disk, number, 2 * 4096);
+    trim_all(&store);
+    known_fault("corrupt-index-hides-messages", store.watermarks().unwrap().start.get() <= 4096);
+}
+
+#[test]
+fn a_parked_message_whose_entry_points_past_the_log_is_kept() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, bare_options()).unwrap();
+    let id = store.prepare(&Message::new("decided", 0, b"")).unwrap();
+    append(&store, 0..COUNT);
+    store.close().unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(store.transactions(Duration::ZERO, 9).unwrap().len(), 1);
+    let queue = Path::new(ROOT).join("consumequeue/RMQ_SYS_TRANS_HALF_TOPIC");
+    disk.flip(&files(disk.as_ref(), &queue)[0].0, 2, 1).unwrap();
+    trim_all(&store);
+    store.scrub().unwrap();
+    store.commit(&id).unwrap();
 }
 
 #[test]

@@ -21,7 +21,9 @@ pub use batch::{Batch, BatchIter, ReadLimits, ReadStatus, Stored};
 pub use copies::{can_copy, copy_overhead, end_batch, location_of, read_copy, read_corrupt};
 pub use filtered::{read_filtered, read_where};
 pub use lookup::{KeyQuery, find_by_id, query, query_in};
-pub use queue::{end_of_lost, end_of_offline, end_of_unreadable, lost_range_of, read_queue};
+pub use queue::{
+    end_of_lost, end_of_offline, end_of_unreadable, lost_range_of, needed_position, read_queue,
+};
 pub use read_only::{ReadOnlyView, check_end_is_readable, retry_reading};
 pub use seek_time::{Boundary, offset_at, position_before};
 pub use watch::Watcher;

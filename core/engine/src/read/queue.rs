@@ -142,14 +142,55 @@ pub(super) fn read_with(
     Ok(batch)
 }
 
+/// Like [`ConsumeQueue::position_from`], for a caller that must keep or replay that message. If its
+/// entry is invalid, or points past the next one or the log, returns the start of the log until the
+/// scrub has rewritten it.
+pub fn needed_position(
+    engine: &Engine,
+    queue: &ConsumeQueue,
+    from: QueueOffset,
+) -> Result<Option<Position>> {
+    let Bounds { min, max } = queue.bounds();
+    let from = from.max(min);
+    let found = queue.next_entry(from.get(), max.get())?;
+    let mut suspects = Vec::new();
+    let passed_end = found.map_or(max, |(offset, _)| QueueOffset::new(offset));
+    queue.visit(from.max(queue.entry_bounds().min), passed_end, &mut |offset, entry| {
+        if entry.is_none() && suspects.is_empty() {
+            suspects.push(offset.get());
+        }
+    })?;
+    if let Some((offset, entry)) = found.filter(|(_, entry)| !entry.is_placeholder()) {
+        if engine.log.appended() <= entry.position {
+            suspects.push(offset);
+        } else if let Ok(Some((next_offset, next))) = queue.next_entry(offset + 1, max.get())
+            && !next.is_placeholder()
+            && next.position < entry.position
+        {
+            // Either of them can be wrong.
+            suspects.extend([offset, next_offset]);
+        }
+    }
+    if suspects.is_empty() {
+        return Ok(found.map(|(_, entry)| entry.position));
+    }
+    suspects.into_iter().for_each(|offset| have_checked(engine, queue, offset));
+    Ok(Some(engine.log.start()))
+}
+
 /// Has the entry at `offset` checked, if it may be the reason for the `error` of a read.
 #[cold]
 fn suspect_entry(engine: &Engine, queue: &ConsumeQueue, offset: QueueOffset, error: &Error) {
     let may_be_damage = error.kind() == ErrorKind::Corrupt || is_device_error(error);
-    if may_be_damage && !is_light_topic(queue.topic()) {
+    if may_be_damage {
+        have_checked(engine, queue, offset.get());
+    }
+}
+
+fn have_checked(engine: &Engine, queue: &ConsumeQueue, offset: u64) {
+    if !is_light_topic(queue.topic()) {
         let topic = queue.topic().to_owned();
-        let name = EntryName { topic, queue: queue.id(), offset: offset.get() };
-        engine.log.damage.suspect_entry(name);
+        engine.log.damage.suspect_entry(EntryName { topic, queue: queue.id(), offset });
     }
 }
 

@@ -57,7 +57,7 @@ impl Moment {
         }
         let mut deletions = engine.queues().deletions();
         let mut journal = store.journal.export(|| store.refresh());
-        let parked_starts = store.parking.starts();
+        let parked_starts = store.parking.starts()?;
         let start = log.start();
         store.wait_indexed()?;
         let parked = store.parking.saved();

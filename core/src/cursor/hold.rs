@@ -9,6 +9,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::directory::retention::{Holder, Reason};
+use spanlog_engine::engine::losses::provisional_offsets;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
@@ -29,6 +30,9 @@ pub enum Held {
     Jobs,
     Letters,
 }
+
+/// The [`Holder::part`] for offline jobs that have no index entries, and so cannot be moved.
+const OFFLINE_PART: u8 = Held::Letters as u8 + 1;
 
 /// What a cursor needs first in a queue, and among the copies of its messages.
 #[derive(Clone, Debug)]
@@ -168,6 +172,7 @@ impl Needs {
             }
         };
         let mut jobs = Vec::new();
+        let mut offline = Vec::new();
         for queue in engine.queues().of_topic(&entry.topic) {
             let first = match self.queues.get(&queue.id()) {
                 Some(first) => first.original,
@@ -175,6 +180,7 @@ impl Needs {
                 None => Some(0),
             };
             jobs.extend(position(Some(&queue), first));
+            offline.extend(first.and_then(|first| first_provisional(engine, &queue, first)));
             if let Some(skipped) = self.skipped.get(&queue.id()) {
                 jobs.extend(position(Some(&queue), first_awaited(engine, &queue, skipped)));
             }
@@ -193,15 +199,25 @@ impl Needs {
         let queue = engine.queues().find(&dead_letter_topic(&entry.name), 0);
         let letters = position(queue.as_deref(), self.letters.original).into_iter();
         let letters = letters.chain(position(copies(engine).as_deref(), self.letters.copy(engine)));
-        let holder = |held: Held, from: Option<Position>, max_age_ms| {
+        let holder = |part: u8, from: Option<Position>, max_age_ms| {
             let (topic, cursor) = entry.key();
             let reason = Reason::KeptForCursor { topic, cursor };
             let max_bytes = settings.hold_bytes;
-            Some(Holder { reason, from: from?, max_age_ms, max_bytes, part: held as u8 })
+            Some(Holder { reason, from: from?, max_age_ms, max_bytes, part })
         };
-        let jobs = holder(Held::Jobs, jobs.into_iter().min(), settings.hold_age_ms);
-        let letters = holder(Held::Letters, letters.min(), letter_age_ms(engine, settings));
-        jobs.into_iter().chain(letters).collect()
+        let jobs = holder(Held::Jobs as u8, jobs.into_iter().min(), settings.hold_age_ms);
+        let letters = holder(Held::Letters as u8, letters.min(), letter_age_ms(engine, settings));
+        let offline = holder(OFFLINE_PART, offline.into_iter().min(), settings.hold_age_ms);
+        jobs.into_iter().chain(letters).chain(offline).collect()
+    }
+}
+
+/// Returns the first offline range that may have messages from `offset` on, of which a provisional
+/// queue knows nothing.
+fn first_provisional(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> Option<Position> {
+    match provisional_offsets(engine, queue) {
+        Ok(all) => all.into_iter().find(|(_, offsets)| offset < offsets.end).map(|found| found.0),
+        Err(_) => Some(engine.log().start()),
     }
 }
 

@@ -12,7 +12,9 @@ use spanlog_engine::base::ranges::joined;
 use spanlog_engine::engine::backfill::{backfill_bytes, is_backfilling, readable_skipped};
 use spanlog_engine::engine::bridges::bridged_ranges;
 use spanlog_engine::engine::damage::is_lasting_damage;
-use spanlog_engine::engine::losses::are_all_offsets_known;
+use spanlog_engine::engine::losses::{
+    are_all_offsets_known, are_queues_provisional, provisional_offsets,
+};
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::{ConsumeQueue, backfilled_from, may_have_record_in};
 use spanlog_engine::log::DamagedRange;
@@ -20,7 +22,7 @@ use spanlog_engine::maintenance::loss::offline_positions;
 use spanlog_engine::record::MessageView;
 
 use crate::delay::record::{destination, ending_topics, is_parked};
-use crate::delay::replay::{lanes, read_undamaged};
+use crate::delay::replay::{lanes, read_snapshot, read_undamaged};
 use crate::delay::set::{ParkedSet, queue_of};
 
 /// The parts of the log that a replay cannot read for now: missing disks and new bad sectors.
@@ -135,6 +137,24 @@ fn leave_out_doubtful(
 /// Returns false if a queue certainly has no record in `range`.
 fn may_have_record(engine: &Engine, queue: &ConsumeQueue, range: &Range<Position>) -> bool {
     !are_all_offsets_known(engine, range.end) || may_have_record_in(queue, range).unwrap_or(true)
+}
+
+/// Returns the first offline range that may have parked messages of which provisional queues know
+/// nothing. The set takes those for deleted, but the snapshot is not written meanwhile.
+pub(super) fn first_provisional(engine: &Engine) -> Result<Option<Position>> {
+    if !are_queues_provisional(engine) {
+        return Ok(None);
+    }
+    let mut saved = read_snapshot(engine)?.unwrap_or_default();
+    let mut starts = Vec::new();
+    for (lane, queue) in lanes(engine) {
+        for (start, offsets) in provisional_offsets(engine, &queue)? {
+            if saved.leave_out(lane, offsets) {
+                starts.push(start);
+            }
+        }
+    }
+    Ok(starts.into_iter().min())
 }
 
 /// Returns the first parked offset of each lane in which that has yet to be indexed.

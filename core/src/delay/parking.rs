@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::notifier::Notifier;
-use spanlog_engine::base::offsets::{NextOffsets, Position};
+use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
 use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::engine::background::Step;
+use spanlog_engine::engine::losses::provisional_offsets;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::maintenance::cleaner::{Hold, Movable, Oldest};
@@ -16,11 +17,15 @@ use spanlog_engine::record::Message;
 use crate::delay::append::write_delayed;
 use crate::delay::deliver::deliver_step;
 use crate::delay::hand_over::has_broker;
+use crate::delay::offline::first_provisional;
 use crate::delay::replay::{lanes, read_snapshot, remove_snapshot};
 use crate::delay::saving::needs_snapshots;
 use crate::delay::set::{ParkedSet, lane_of};
 use crate::delay::state::ParkingState;
 use crate::delay::vacate::Parked;
+
+/// The [`Holder::part`] for offline messages that have no index entries, and so cannot be moved.
+const OFFLINE_PART: u8 = 1;
 
 /// The delayed and prepared messages of an open store. Thread-safe.
 #[derive(Debug)]
@@ -114,19 +119,23 @@ impl Parking {
     }
 
     /// Returns the offsets below which retention has deleted the records of the parking topics.
-    pub fn starts(&self) -> NextOffsets {
+    pub fn starts(&self) -> Result<NextOffsets> {
         let mut starts = NextOffsets::new();
         for (_, queue) in lanes(&self.engine) {
-            starts.insert((queue.topic().to_owned(), queue.id()), queue.bounds().min);
+            let mut start = queue.bounds().min;
+            if let Some((_, offsets)) = provisional_offsets(&self.engine, &queue)?.first() {
+                start = start.min(QueueOffset::new(offsets.start));
+            }
+            starts.insert((queue.topic().to_owned(), queue.id()), start);
         }
-        starts
+        Ok(starts)
     }
 
     /// Ends the messages that are parked below `starts` without a record, by deleting them.
     /// Requires: the log is durable, and the store does not deliver.
     pub fn end_before(&self, starts: &NextOffsets) -> Result<()> {
         let mut state = self.lock();
-        let local = self.starts();
+        let local = self.starts()?;
         let mut later = Vec::new();
         for (queue, start) in starts.iter() {
             if let Some(min) = local.get(queue)
@@ -210,7 +219,11 @@ impl Parking {
 
 impl Hold for Parking {
     fn holders(&self) -> Vec<Holder> {
-        Vec::from_iter(self.lock().holder())
+        let mut holders = Vec::from_iter(self.lock().holder());
+        if let Some(from) = first_provisional(&self.engine).unwrap_or(Some(Position::ZERO)) {
+            holders.push(Holder { part: OFFLINE_PART, ..Holder::new(Reason::KeptForParked, from) });
+        }
+        holders
     }
 
     fn catch_up(&self) {
@@ -235,7 +248,9 @@ impl Hold for Parking {
 
     fn remove_movable(&self, holders: &mut Vec<Holder>) {
         if self.lock().delivers {
-            holders.retain(|holder| holder.reason != Reason::KeptForParked);
+            holders.retain(|holder| {
+                holder.reason != Reason::KeptForParked || holder.part == OFFLINE_PART
+            });
         }
     }
 

@@ -13,7 +13,8 @@ use spanlog_tests::small_store::{TOPIC, append, options};
 
 use crate::active_disk::{active_directory, bring_back};
 use crate::bridges::{finish_jobs, without};
-use crate::known_faults::trim_all;
+use crate::known_faults::{open_backup, trim_all};
+use crate::losses::update_backup;
 
 fn park(store: &Store, topic: &str, seconds: u64) {
     let message = Message::new(topic, 0, b"due").keys(&["key"]);
@@ -272,13 +273,61 @@ fn an_offline_parked_message_is_kept() {
     }
 }
 
+/// Reopens a store, which lacks a directory, without its queues.
+fn rebuild_queues(machine: &Machine, store: &Store, options: Options) -> Store {
+    store.close().unwrap();
+    machine.mem.lose(Path::new("/store/consumequeue"));
+    machine.open(options.allow_offline(true))
+}
+
+#[test]
+fn queues_without_a_disk_hold_its_segments_only_for_messages_that_are_needed() {
+    let causes: [fn(&Store); 4] = [
+        |store| park(store, "offline", YEAR_SECONDS),
+        |store| drop(store.cursor(TOPIC, "team", CursorOptions::new()).unwrap()),
+        |store| {
+            park(store, "offline", YEAR_SECONDS);
+            store.cancel("offline", "key").unwrap();
+        },
+        |store| drop(store.cursor("other", "team", CursorOptions::new()).unwrap()),
+    ];
+    for (number, cause) in causes.into_iter().enumerate() {
+        let machine = Machine::default();
+        let store = machine.open(options());
+        cause(&store);
+        let missing = roll(&store);
+        roll(&store);
+        // This passes the cancellation, which is no parked message.
+        deliver_after(&machine, &store, 0);
+        store.close().unwrap();
+        machine.set_unmounted(Some(&missing));
+        let store = rebuild_queues(&machine, &store, options());
+        deliver_after(&machine, &store, 0);
+        trim_all(&store);
+        assert_eq!(store.watermarks().unwrap().start.get() == 0, number < 2, "cause {number}");
+    }
+}
+
+#[test]
+fn queues_without_a_disk_delete_no_parked_message_from_a_backup() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    park(&store, "offline", YEAR_SECONDS);
+    let missing = roll(&store);
+    park(&store, "online", YEAR_SECONDS);
+    update_backup(&machine.mem, &store, "/backup");
+    store.close().unwrap();
+    machine.set_unmounted(Some(&missing));
+    update_backup(&machine.mem, &rebuild_queues(&machine, &store, options()), "/backup");
+    assert_eq!(open_backup(&machine.mem, "/backup").delayed(None, 9).unwrap().len(), 2);
+}
+
 #[test]
 fn an_offline_parked_message_outlasts_a_rebuild_of_the_queues() {
     let (machine, store) = with_offline_message(options(), false);
-    store.close().unwrap();
-    machine.mem.lose(Path::new("/store/consumequeue"));
-    let store = machine.open(with_long_files(options()).allow_offline(true));
+    let store = rebuild_queues(&machine, &store, with_long_files(options()));
     deliver_after(&machine, &store, 0);
+    trim_all(&store);
     store.run(Task::Checkpoint).unwrap();
     store.close().unwrap();
     machine.end_faults();

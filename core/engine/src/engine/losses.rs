@@ -491,6 +491,21 @@ pub fn are_queues_provisional(engine: &Engine) -> bool {
     engine.checkpoints.built_with_gaps()
 }
 
+/// If the queues are provisional: returns the offsets of a queue whose records may be offline, in
+/// order, each with the start of the first range that may have them.
+pub fn provisional_offsets(
+    engine: &Engine,
+    queue: &ConsumeQueue,
+) -> Result<Vec<(Position, Range<u64>)>> {
+    if !are_queues_provisional(engine) {
+        return Ok(Vec::new());
+    }
+    let gaps = offline_gaps(engine);
+    let end = assigned_end(engine, queue)?.get();
+    let found = queue.offsets_in(&gaps, Some(queue.deleted_below()), end)?;
+    Ok(found.into_iter().map(|(at, offsets)| (gaps[at].start, offsets)).collect())
+}
+
 /// Returns true if the queues have an offset for each message before `end`, even for those that
 /// cannot be read. A copy of another log may never have seen them.
 #[must_use]

@@ -269,6 +269,9 @@ impl<'a> StoreCopy<'a> {
         target.wait_indexed()?;
         target.flush()?;
         Checkpointer::new(engine).reserve_offsets(&moment.queue_ends)?;
+        if let Some(update) = self.update {
+            update.adopt_origins(moment)?;
+        }
         let is_first = unchanged_copy(target).is_none_or(|known| known.time_ms.is_none());
         copy_options(self.source, target, is_first)?;
         // The source may have deleted the records that ended them before they were copied.

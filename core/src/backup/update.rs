@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::engine::deletions::records_end;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::index::consume_queue::{ConsumeQueue, end_of_messages_before, origin};
+use spanlog_engine::index::consume_queue::{
+    ConsumeQueue, adopt_origin, end_of_messages_before, origin,
+};
 use spanlog_engine::maintenance::backup_log::BackupLog;
 use spanlog_engine::record::is_system_topic;
 
@@ -153,6 +155,20 @@ impl Update<'_> {
             }
         }
         Ok(names)
+    }
+
+    /// Tells the target where the names have begun again whose offset 0 it has not seen. Its own
+    /// backups would otherwise take them for queues that have lost their offsets.
+    pub fn adopt_origins(self, moment: &Moment) -> Result<()> {
+        if !moment.has_forgotten {
+            return Ok(());
+        }
+        for ((topic, id), &position) in &moment.origins {
+            if let Some(queue) = self.target.engine.queues().find(topic, *id) {
+                adopt_origin(&queue, position)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the ends of the queues that the source has deleted and forgotten.

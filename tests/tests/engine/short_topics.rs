@@ -1137,6 +1137,33 @@ fn a_backup_of_a_backup_takes_a_name_again_whose_first_new_messages_are_deleted(
     assert_eq!(count_from(&far, "reply", 1), 1);
 }
 
+/// The first backup has neither the erased records nor offset 0 to show that the name is new.
+#[test]
+fn a_backup_of_a_trimmed_backup_takes_a_name_again_above_offset_0() {
+    for is_trimmed_first in [false, true] {
+        let store = with_deleted_topic(&new_disk());
+        fill_segment(&store);
+        let disk = new_disk();
+        let backup = open(&disk, bare_options().deliver(false)).unwrap();
+        let far = open(&new_disk(), bare_options().deliver(false)).unwrap();
+        copy(&store, &backup).unwrap();
+        copy(&backup, &far).unwrap();
+        let trim = || backup.trim(backup.watermarks().unwrap().appended).unwrap();
+        if is_trimmed_first {
+            trim();
+        }
+        forget_deleted(&store);
+        assert_eq!(put(&store, "reply"), 0);
+        pass_log(&store);
+        assert_eq!(put(&store, "reply"), 1);
+        copy(&store, &backup).unwrap();
+        trim();
+        backup.close().unwrap();
+        copy(&open(&disk, bare_options().read_only(true)).unwrap(), &far).unwrap();
+        assert_eq!(count_from(&far, "reply", 1), 1);
+    }
+}
+
 #[test]
 fn a_backup_of_a_backup_takes_a_name_again() {
     let (store, disk) = store_with_reused_name(&bare_options());

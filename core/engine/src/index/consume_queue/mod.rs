@@ -32,7 +32,7 @@ pub(crate) use gap_limit::{MAX_EXPECTED_GAP, MAX_GAP};
 pub use last_entries::{KnownOffsets, LastEntries};
 pub use queue::backfill::backfilled_from;
 pub(crate) use queue::backfill::{Backfill, backfill_end};
-pub use queue::missing::{end_of_messages_before, may_have_record_in};
+pub use queue::missing::{adopt_origin, end_of_messages_before, may_have_record_in};
 pub(crate) use queue::order::is_misplaced;
 pub use queue::placeholders::{end_of_placeholders, end_of_unused};
 pub(crate) use queue::rebuild::Records;

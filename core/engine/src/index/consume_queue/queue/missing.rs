@@ -4,8 +4,8 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use super::awaits_backfill;
 use super::order::is_misplaced;
+use super::{awaits_backfill, origin};
 use crate::base::offsets::Position;
 use crate::error::Result;
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry};
@@ -129,6 +129,15 @@ pub fn end_of_messages_before(queue: &ConsumeQueue, position: Position) -> Resul
     }
     let (end, _) = queue.bracket(position, min)?;
     Ok(Some(end).filter(|end| min < *end))
+}
+
+/// Gives the queue of a copy the [`origin`] that it has in its source, unless it has earlier
+/// messages: their entries still have to be repaired from their records.
+pub fn adopt_origin(queue: &ConsumeQueue, position: Position) -> Result<()> {
+    if origin(queue) < position && end_of_messages_before(queue, position)?.is_none() {
+        queue.origin.store(position.get(), Ordering::Release);
+    }
+    Ok(())
 }
 
 /// Returns true if a queue has an offset whose record is in `range`, or may be.

@@ -168,7 +168,7 @@ impl Parking {
             return;
         }
         // The holder of the lock may be waiting for followers. A node needs no such order, because
-        // its replay has a corrupt record healed.
+        // its replay first asks the other nodes for a corrupt record.
         let is_node = self.engine.log().acks().are_required();
         let state = if is_node { self.state.try_lock() } else { Some(self.lock()) };
         if let Some(mut state) = state

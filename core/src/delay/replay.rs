@@ -146,6 +146,8 @@ impl ParkedSet {
         let mut by_id = None;
         // Closing interrupts a replay, except for the one that its hand-over needs.
         let is_closing = engine.is_closed();
+        let raw = engine.log().raw();
+        let is_following = engine.log().status().is(LogState::Following);
         while from < end {
             if !is_closing {
                 engine.check_open()?;
@@ -154,8 +156,12 @@ impl ParkedSet {
             let to = end.min(from + (len - from.get() % len));
             let mut outcome = Ok(());
             let skipped = engine.log().walk(from..to, &mut |view| {
-                if outcome.is_ok() {
-                    outcome = engine.log().raw().check_repaired(view);
+                if outcome.is_ok()
+                    && (is_following || raw.expects_repair())
+                    && view.verify().is_err()
+                {
+                    self.has_passed_damage = true;
+                    outcome = raw.check_repaired(view);
                 }
                 if outcome.is_ok() {
                     outcome = self.apply(engine, view, &mut by_id);
@@ -164,7 +170,7 @@ impl ParkedSet {
             // A range that will come back may contain deliveries and cancellations.
             for error in skipped {
                 let is_temporary = match error.kind() {
-                    ErrorKind::Corrupt => engine.log().raw().expects_repair(),
+                    ErrorKind::Corrupt => raw.expects_repair(),
                     ErrorKind::Offline => skipped_sectors(engine.log(), &error)
                         .is_none_or(|at| !is_given_up(engine, at)),
                     _ => false,
@@ -172,6 +178,8 @@ impl ParkedSet {
                 if is_temporary {
                     return Err(error);
                 }
+                self.has_passed_damage |=
+                    matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline);
             }
             outcome?;
             from = to;
@@ -239,14 +247,17 @@ impl ParkedSet {
     }
 
     /// Returns hash, lane and offset of each parked message.
-    fn index(&self, engine: &Engine) -> Result<BTreeSet<[u64; 3]>> {
+    fn index(&mut self, engine: &Engine) -> Result<BTreeSet<[u64; 3]>> {
         let mut index = BTreeSet::new();
+        let mut are_valid = true;
         for (count, id) in (1..).zip(self.ids(0..=HALF)) {
             if count % RECORDS_PER_CHECK == 0 {
                 check_no_takeover(engine)?;
             }
-            visit_intact(engine, id, |view| index.extend([[hashes(view)[0], id.0, id.1]]))?;
+            are_valid &=
+                visit_intact(engine, id, |view| index.extend([[hashes(view)[0], id.0, id.1]]))?;
         }
+        self.has_passed_damage |= !are_valid;
         Ok(index)
     }
 
@@ -286,27 +297,33 @@ fn check_no_takeover(engine: &Engine) -> Result<()> {
     }
 }
 
-/// Visits a parked record unless it stays damaged: it cannot be delivered then.
+/// Visits a parked record unless it stays damaged: it cannot be delivered then. Returns false if
+/// it is damaged.
 fn visit_intact(
     engine: &Engine,
     (lane, offset): (u64, u64),
     mut visit: impl FnMut(&MessageView<'_>),
-) -> Result<()> {
-    match read_parked(engine, lane, &[offset], |stored| stored.decode().map(|view| visit(&view))) {
+) -> Result<bool> {
+    let mut is_valid = true;
+    let outcome = read_parked(engine, lane, &[offset], |stored| {
+        is_valid = stored.decode_verified().is_ok();
+        stored.decode().map(|view| visit(&view))
+    });
+    match outcome {
         Err(error)
             if error.kind() == ErrorKind::Corrupt && !engine.log().raw().expects_repair() =>
         {
-            Ok(())
+            Ok(false)
         }
         Err(error) => match damaged_position(engine, queue_of(lane), offset, &error) {
-            Some(position) if is_given_up(engine, position) => Ok(()),
+            Some(position) if is_given_up(engine, position) => Ok(false),
             Some(position) if error.kind() == ErrorKind::Io => {
                 let text = format!("a parked message is in a bad sector: {error}");
                 Err(Error::new(ErrorKind::Offline, text).with_offset(position.get()))
             }
             _ => Err(error),
         },
-        Ok(()) => Ok(()),
+        Ok(()) => Ok(is_valid),
     }
 }
 

@@ -75,8 +75,8 @@ impl ParkingState {
 
     fn try_saving(&mut self) -> Result<()> {
         self.attempted_ms = Some(self.engine.clock().steady_ms());
-        // Each attempt would replay the log up to the outage again.
-        if !self.delivers && !Outage::of(&self.engine).is_empty() {
+        // Each attempt would replay the log in vain.
+        if !self.delivers && (self.may_miss_healed_ends() || !Outage::of(&self.engine).is_empty()) {
             return Ok(());
         }
         // Deliveries and decisions must not wait for a frozen root.

@@ -54,6 +54,8 @@ pub struct ParkedSet {
     postponed: BTreeSet<(u64, u64)>,
     /// Whether the set has changed since it was saved.
     pub is_dirty: bool,
+    /// Whether a replay has passed a corrupt record, and so may have missed an end. Not saved.
+    pub has_passed_damage: bool,
 }
 
 /// The part of a [`ParkedSet`] that is saved (`FORMAT.md`, section 3).

@@ -177,7 +177,8 @@ impl ParkingState {
             // Only the ends that this store has appended are worth waiting for followers.
             engine.flush_and_index_to(engine.log().acknowledged_end().max(self.changed_to))?;
         }
-        let known = if matches!(self.coverage, Coverage::None) {
+        let may_be_healed = self.may_miss_healed_ends() && engine.log().raw().expects_repair();
+        let known = if matches!(self.coverage, Coverage::None) || may_be_healed {
             let snapshot = read_snapshot(engine)?.unwrap_or_default();
             self.saved_to = snapshot.position;
             snapshot
@@ -237,8 +238,17 @@ impl ParkingState {
         self.write_snapshot()
     }
 
+    /// Returns true if a follower has passed damage that may yet be healed. It then saves nothing,
+    /// so that it reads those records again before it delivers.
+    pub(super) fn may_miss_healed_ends(&self) -> bool {
+        self.set.has_passed_damage && self.engine.log().status().is(LogState::Following)
+    }
+
     /// Requires: the records that the set relies on are durable and acknowledged.
     fn write_snapshot(&mut self) -> Result<()> {
+        if self.may_miss_healed_ends() {
+            return Ok(());
+        }
         // An opening discards a snapshot that is ahead of the saved watermark.
         self.engine.log().acks().sync()?;
         let snapshot = self.set.encode();

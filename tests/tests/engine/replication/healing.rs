@@ -245,6 +245,25 @@ fn a_rollback_that_is_corrupt_on_all_nodes_does_not_open_its_transaction_again()
 }
 
 #[test]
+fn a_follower_saves_nothing_past_a_corrupt_rollback_that_is_healed_later() {
+    let machines = group::<2>().map(|machine| machine.with(&[("clean_interval", "1h")]));
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&follower]);
+    let id = leader.prepare(&Message::new("decided", 0, b"")).unwrap();
+    let rollback = leader.watermarks().unwrap().appended;
+    leader.rollback(&id).unwrap();
+    append(&leader, 0..3);
+    wait_for_copy(&follower, &leader);
+    machines.iter().for_each(|machine| flip(machine, rollback));
+    // This succeeds once the follower has asked in vain.
+    wait_for(&follower, |_| follower.transactions(Duration::ZERO, 9).is_ok());
+    follower.close().unwrap();
+    leader.close().unwrap();
+    flip(&machines[1], rollback);
+    assert_eq!(machines[1].open().transactions(Duration::ZERO, 9).unwrap().len(), 0);
+}
+
+#[test]
 fn running_nodes_save_the_ends_of_parked_messages() {
     let machines = group::<2>().map(|machine| machine.with(&[("checkpoint_interval", "10ms")]));
     let [leader, follower] = machines.each_ref().map(Machine::open);

@@ -11,7 +11,7 @@ use spanlog_engine::record::MessageView;
 
 use crate::delay::record::{TIMER_TOPIC, parked_ms};
 use crate::delay::replay::{lanes, read_parked};
-use crate::delay::set::{HALF, TIMER, UNKNOWN_MS};
+use crate::delay::set::{HALF, TIMER, UNKNOWN_MS, queue_of};
 use crate::delay::state::{ParkingState, append_delivered, append_moved};
 
 /// More bytes than the end marker has that follows the move of a prepared message.
@@ -132,7 +132,7 @@ impl ParkingState {
             Err(error)
                 if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io)
                     && self.engine.directories().is_full()
-                    && is_given_up(&self.engine, position) =>
+                    && self.is_given_up(id) =>
             {
                 log::error!("the full store gives up a damaged parked message: {error}");
                 self.set.remove(id);
@@ -140,6 +140,13 @@ impl ParkingState {
             }
             outcome => outcome,
         }
+    }
+
+    fn is_given_up(&self, (lane, offset): (u64, u64)) -> bool {
+        let (topic, id) = queue_of(lane);
+        let Some(queue) = self.engine.queues().find(topic, id) else { return false };
+        let position = queue.position_from(QueueOffset::new(offset));
+        matches!(position, Ok(Some(position)) if is_given_up(&self.engine, position))
     }
 
     fn move_message(&mut self, id: (u64, u64)) -> Result<Option<u64>> {

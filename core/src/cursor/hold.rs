@@ -9,7 +9,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::directory::retention::{Holder, Reason};
-use spanlog_engine::engine::losses::provisional_offsets;
+use spanlog_engine::engine::losses::{are_queues_provisional, provisional_offsets};
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
@@ -31,7 +31,7 @@ pub enum Held {
     Letters,
 }
 
-/// The [`Holder::part`] for offline jobs that have no index entries, and so cannot be moved.
+/// The [`Holder::part`] for offline messages that have no index entries, and so cannot be moved.
 const OFFLINE_PART: u8 = Held::Letters as u8 + 1;
 
 /// What a cursor needs first in a queue, and among the copies of its messages.
@@ -62,6 +62,11 @@ impl First {
         }
         first.copies.sort_unstable_by_key(|copies| copies.start);
         first
+    }
+
+    /// Returns the offset of the first needed copy, whether it has an index entry or not.
+    fn first_of_all_copies(&self) -> Option<u64> {
+        self.copies.first().map(|offsets| offsets.start)
     }
 
     /// Returns the offset of the first needed copy that may have a record. A destroyed one cannot
@@ -135,8 +140,8 @@ impl Needs {
                 let pieces = progress.moved.pieces(offsets.clone(), &|at| at..u64::MAX);
                 skipped_copies.extend(pieces.iter().filter_map(Piece::copies));
             }
-            let min =
-                if progress.moved.is_empty() { 0 } else { start_of(engine, &entry.topic, id) };
+            let ignores_start = progress.moved.is_empty() || are_queues_provisional(engine);
+            let min = if ignores_start { 0 } else { start_of(engine, &entry.topic, id) };
             queues.insert(id, First::of(&progress.moved, min, &|at| progress.unfinished_from(at)));
         }
         skipped_copies.sort_unstable_by_key(|copies| copies.start);
@@ -188,6 +193,8 @@ impl Needs {
         let first_copy = self.queues.values().filter_map(|first| first.copy(engine)).min();
         jobs.extend(position(copies(engine).as_deref(), first_copy));
         if let Some(copies) = copies(engine) {
+            let first = self.queues.values().filter_map(First::first_of_all_copies).min();
+            offline.extend(first.and_then(|first| first_provisional(engine, &copies, first)));
             jobs.extend(position(
                 Some(&copies),
                 first_awaited(engine, &copies, &self.skipped_copies),
@@ -208,7 +215,25 @@ impl Needs {
         let jobs = holder(Held::Jobs as u8, jobs.into_iter().min(), settings.hold_age_ms);
         let letters = holder(Held::Letters as u8, letters.min(), letter_age_ms(engine, settings));
         let offline = holder(OFFLINE_PART, offline.into_iter().min(), settings.hold_age_ms);
-        jobs.into_iter().chain(letters).chain(offline).collect()
+        let from = self.first_offline_letter(engine, entry);
+        let offline_letters = holder(OFFLINE_PART, from, letter_age_ms(engine, settings));
+        [jobs, letters, offline, offline_letters].into_iter().flatten().collect()
+    }
+
+    /// Like [`first_provisional`], for the dead letters and their copies. The cursor finds its
+    /// letters by reading them, so each offline one may be among them.
+    fn first_offline_letter(&self, engine: &Engine, entry: &Entry) -> Option<Position> {
+        if !are_queues_provisional(engine) {
+            return None;
+        }
+        let state = entry.state();
+        let dead_from = state.dead_from;
+        let pieces = state.moved_letters.copied_from(dead_from);
+        drop(state);
+        let first_copy = pieces.iter().filter_map(|piece| piece.copy).min();
+        let letters = engine.queues().find(&dead_letter_topic(&entry.name), 0);
+        let firsts = letters.zip(Some(dead_from)).into_iter().chain(copies(engine).zip(first_copy));
+        firsts.filter_map(|(queue, first)| first_provisional(engine, &queue, first)).min()
     }
 }
 

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::engine::losses::are_queues_provisional;
 use spanlog_engine::error::{Error, Result};
 use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
 use spanlog_engine::read::{
@@ -250,7 +251,9 @@ impl Moved {
         if self.is_empty() {
             return;
         }
-        let first_copy = copies(engine).map_or(0, |copies| copies.bounds().min.get());
+        // A provisional queue also begins after its offline copies.
+        let copies = copies(engine).filter(|_| !are_queues_provisional(engine));
+        let first_copy = copies.map_or(0, |copies| copies.bounds().min.get());
         let first = engine.queues().find(topic, queue).map_or(0, |queue| queue.deleted_below());
         if self.kept_from != [first_copy, first] {
             self.kept_from = [first_copy, first];

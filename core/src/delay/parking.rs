@@ -121,10 +121,11 @@ impl Parking {
     /// Returns the offsets below which retention has deleted the records of the parking topics.
     pub fn starts(&self) -> Result<NextOffsets> {
         let mut starts = NextOffsets::new();
-        for (_, queue) in lanes(&self.engine) {
+        for (lane, queue) in lanes(&self.engine) {
             let mut start = queue.bounds().min;
             if let Some((_, offsets)) = provisional_offsets(&self.engine, &queue)?.first() {
-                start = start.min(QueueOffset::new(offsets.start));
+                // The queue cannot tell the offline messages from those that were deleted earlier.
+                start = start.min(QueueOffset::new(offsets.start.max(self.saved().first(lane))));
             }
             starts.insert((queue.topic().to_owned(), queue.id()), start);
         }

@@ -7,7 +7,7 @@ use spanlog::embedding::{Next, Task};
 use spanlog::internal::MOVED_TOPIC;
 use spanlog::jobs::JobState;
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
-use spanlog_tests::known_faults::known_limit;
+use spanlog_tests::known_faults::{known_fault, known_limit};
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{TOPIC, append, options};
 
@@ -282,7 +282,13 @@ fn rebuild_queues(machine: &Machine, store: &Store, options: Options) -> Store {
 
 #[test]
 fn queues_without_a_disk_hold_its_segments_only_for_messages_that_are_needed() {
-    let causes: [fn(&Store); 4] = [
+    let causes: [fn(&Store); 5] = [
+        |store| {
+            store.append(&Message::new("dead", 0, b"")).unwrap();
+            let cursor = store.cursor("dead", "team", CursorOptions::new()).unwrap();
+            let delivery = cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap();
+            cursor.dead_letter(delivery.iter().next().unwrap().lease(), None).unwrap();
+        },
         |store| park(store, "offline", YEAR_SECONDS),
         |store| drop(store.cursor(TOPIC, "team", CursorOptions::new()).unwrap()),
         |store| {
@@ -304,8 +310,72 @@ fn queues_without_a_disk_hold_its_segments_only_for_messages_that_are_needed() {
         let store = rebuild_queues(&machine, &store, options());
         deliver_after(&machine, &store, 0);
         trim_all(&store);
-        assert_eq!(store.watermarks().unwrap().start.get() == 0, number < 2, "cause {number}");
+        assert_eq!(store.watermarks().unwrap().start.get() == 0, number < 3, "cause {number}");
     }
+}
+
+/// Reopens the store with all its disks, and returns the number of jobs that a cursor then gets.
+fn jobs_in_the_end(machine: &Machine, store: &Store, topic: &str) -> u32 {
+    store.close().unwrap();
+    machine.end_faults();
+    let store = machine.open(options());
+    finish_jobs(&store.cursor(topic, "team", CursorOptions::new()).unwrap()).0
+}
+
+#[test]
+fn queues_without_a_disk_keep_the_moved_jobs_there() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    let mut missing = Vec::new();
+    for topic in ["first", "second"] {
+        store.append(&Message::new(topic, 0, b"")).unwrap();
+        drop(store.cursor(topic, "team", CursorOptions::new()).unwrap());
+        roll(&store);
+    }
+    // The copies of the two jobs get segments of their own.
+    for segment in &store.segments().unwrap()[1..] {
+        missing.push(active_directory(&store));
+        store.trim(segment.base).unwrap();
+        roll(&store);
+    }
+    assert_eq!(store.bounds(MOVED_TOPIC, 0).unwrap().unwrap().max.get(), 2);
+    store.close().unwrap();
+    machine.set_unmounted(Some(&missing[0]));
+    let store = rebuild_queues(&machine, &store, options());
+    trim_all(&store);
+    assert_eq!(jobs_in_the_end(&machine, &store, "first"), 1);
+}
+
+#[test]
+fn a_cursor_that_polls_queues_without_a_disk_gets_its_jobs_later() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    let put = || store.append(&Message::new("jobs", 0, b"")).unwrap();
+    put();
+    drop(store.cursor("jobs", "team", CursorOptions::new()).unwrap());
+    let missing = roll(&store);
+    put();
+    store.close().unwrap();
+    machine.set_unmounted(Some(&missing));
+    let store = rebuild_queues(&machine, &store, options());
+    assert_eq!(finish_jobs(&store.cursor("jobs", "team", CursorOptions::new()).unwrap()).0, 1);
+    known_fault("rebuilt-queues-pass-offline-jobs", jobs_in_the_end(&machine, &store, "jobs") == 1);
+}
+
+#[test]
+fn queues_without_a_disk_still_end_the_deleted_parked_messages_of_a_backup() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    park(&store, "delivered", 1);
+    update_backup(&machine.mem, &store, "/backup");
+    deliver_after(&machine, &store, 1);
+    roll(&store);
+    trim_all(&store);
+    let missing = roll(&store);
+    store.close().unwrap();
+    machine.set_unmounted(Some(&missing));
+    update_backup(&machine.mem, &rebuild_queues(&machine, &store, options()), "/backup");
+    assert_eq!(open_backup(&machine.mem, "/backup").delayed(None, 9).unwrap(), []);
 }
 
 #[test]

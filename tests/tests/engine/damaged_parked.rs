@@ -149,7 +149,7 @@ fn end(machine: &Machine, store: &Store, ending: Ending) -> Vec<Position> {
         positions.push(at);
         at = at + store.get(at).unwrap().len() as u64;
     }
-    append(store, "other", Duration::ZERO);
+    store.append(&Message::new("other", 0, &[7; 1000])).unwrap();
     store.flush().unwrap();
     store.wait_indexed().unwrap();
     positions

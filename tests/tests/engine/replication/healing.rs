@@ -271,6 +271,8 @@ fn running_nodes_save_the_ends_of_parked_messages() {
     let ids = ["open", "decided"].map(|topic| leader.prepare(&Message::new(topic, 0, b"")));
     let rollback = leader.watermarks().unwrap().appended;
     leader.rollback(ids[1].as_ref().unwrap()).unwrap();
+    // An opening verifies the last record.
+    append(&leader, 0..3);
     wait_for_copy(&follower, &leader);
     let count = |store: Store| store.transactions(Duration::ZERO, 9).map(|open| open.len());
     // This replays the log, as the next round of cleaning would.

@@ -275,7 +275,8 @@ impl<'a> StoreCopy<'a> {
         let is_first = unchanged_copy(target).is_none_or(|known| known.time_ms.is_none());
         copy_options(self.source, target, is_first)?;
         // The source may have deleted the records that ended them before they were copied.
-        target.parking.end_before(&moment.parked_starts)?;
+        let start = if self.update.is_some() { moment.start } else { Position::ZERO };
+        target.parking.end_before(&moment.parked_starts, start)?;
         let skips = self.source.options.on_damage == OnDamage::Skip;
         match &moment.journal {
             Ok(journal) if lacks_changes(journal.values()) && !is_first && !skips => {

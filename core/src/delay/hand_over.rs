@@ -32,10 +32,9 @@ impl ParkingState {
         if has_broker && is_parking {
             self.write_broker_files()?;
         }
-        // A follower may have received ends since its last replay.
-        let is_in_use = !self.set.is_unused();
-        let may_lack_ends = self.has_unsaved_ends || !is_leading && is_in_use;
-        let is_due = is_parking && is_in_use || may_lack_ends && needs_snapshots(&self.engine);
+        // The replay of a follower may read all parked messages, which would delay each restart.
+        let is_due = is_parking && !self.set.is_unused()
+            || is_leading && self.has_unsaved_ends && needs_snapshots(&self.engine);
         if is_due && let Err(error) = self.save() {
             log::warn!("the next open has to find the parked messages in the log: {error}");
         }

@@ -10,6 +10,7 @@ use spanlog_engine::directory::retention::{Holder, Reason};
 use spanlog_engine::engine::background::Step;
 use spanlog_engine::engine::losses::provisional_offsets;
 use spanlog_engine::error::Result;
+use spanlog_engine::index::consume_queue::end_of_messages_before;
 use spanlog_engine::index::missing::Loss;
 use spanlog_engine::maintenance::cleaner::{Hold, Movable, Oldest};
 use spanlog_engine::record::Message;
@@ -73,9 +74,13 @@ impl Parking {
     pub fn set_fenced(&self, is_fenced: bool) {
         let mut state = self.lock();
         self.engine.log().raw().set_fenced(is_fenced);
-        let has_unsaved_ends = state.has_unsaved_ends;
+        if self.engine.is_closed()
+            && needs_snapshots(&self.engine)
+            && let Err(error) = state.save_without_replay()
+        {
+            log::debug!("cannot save the parked messages before closing: {error}");
+        }
         *state = ParkingState::new(&self.engine, self.may_deliver);
-        state.has_unsaved_ends = has_unsaved_ends;
         self.notifier.notify_always();
     }
 
@@ -121,28 +126,29 @@ impl Parking {
     /// Returns the offsets below which retention has deleted the records of the parking topics.
     pub fn starts(&self) -> Result<NextOffsets> {
         let mut starts = NextOffsets::new();
-        for (lane, queue) in lanes(&self.engine) {
+        for (_, queue) in lanes(&self.engine) {
             let mut start = queue.bounds().min;
             if let Some((_, offsets)) = provisional_offsets(&self.engine, &queue)?.first() {
-                // The queue cannot tell the offline messages from those that were deleted earlier.
-                start = start.min(QueueOffset::new(offsets.start.max(self.saved().first(lane))));
+                start = start.min(QueueOffset::new(offsets.start));
             }
             starts.insert((queue.topic().to_owned(), queue.id()), start);
         }
         Ok(starts)
     }
 
-    /// Ends the messages that are parked below `starts` without a record, by deleting them.
+    /// Ends the messages that are parked below `starts` or before `position` without a record, by
+    /// deleting them. Provisional queues only know the latter.
     /// Requires: the log is durable, and the store does not deliver.
-    pub fn end_before(&self, starts: &NextOffsets) -> Result<()> {
+    pub fn end_before(&self, starts: &NextOffsets, position: Position) -> Result<()> {
         let mut state = self.lock();
         let local = self.starts()?;
         let mut later = Vec::new();
         for (queue, start) in starts.iter() {
-            if let Some(min) = local.get(queue)
-                && min < start
-            {
-                later.push((queue.clone(), start.get()));
+            let Some(min) = local.get(queue) else { continue };
+            let Some(lane) = self.engine.queues().find(&queue.0, queue.1) else { continue };
+            let end = end_of_messages_before(&lane, position)?.unwrap_or(0).max(start.get());
+            if min.get() < end {
+                later.push((queue.clone(), end));
             }
         }
         if later.is_empty() {

@@ -51,6 +51,13 @@ impl ParkingState {
         if is_due { self.try_saving() } else { Ok(()) }
     }
 
+    /// Writes the snapshot if it lacks an end, and the set in memory has them all. A leader is
+    /// about to forget that when it is closed.
+    pub(super) fn save_without_replay(&mut self) -> Result<()> {
+        let is_known = self.delivers && self.is_complete() && !self.has_unacknowledged_ends();
+        if is_known && self.has_unsaved_ends { self.try_saving() } else { Ok(()) }
+    }
+
     /// Writes the snapshot of a complete copy of `source`, unless it is up to date. `saved` is the
     /// snapshot that the source had, which may have ends whose records could not be copied.
     pub(super) fn save_copy(&mut self, source: &Engine, saved: &ParkedSet) -> Result<()> {

@@ -132,6 +132,11 @@ impl ParkingState {
         }
     }
 
+    /// Returns true if a replay has found all messages.
+    pub(super) fn is_complete(&self) -> bool {
+        matches!(self.coverage, Coverage::Complete)
+    }
+
     /// Like [`ParkingState::refresh`], but may leave out messages that depend on offline records.
     pub(super) fn refresh_available(&mut self) -> Result<()> {
         if let Coverage::Partial { outage, unindexed, .. } = &self.coverage
@@ -235,20 +240,17 @@ impl ParkingState {
         if self.delivers {
             self.set.position = position;
         }
-        self.write_snapshot()
+        if self.may_miss_healed_ends() { Ok(()) } else { self.write_snapshot() }
     }
 
-    /// Returns true if a follower has passed damage that may yet be healed. It then saves nothing,
-    /// so that it reads those records again before it delivers.
+    /// Returns true if a follower has passed damage that may yet be healed. It then saves only
+    /// to keep its replays short, so that it usually reads those records again before it delivers.
     pub(super) fn may_miss_healed_ends(&self) -> bool {
         self.set.has_passed_damage && self.engine.log().status().is(LogState::Following)
     }
 
     /// Requires: the records that the set relies on are durable and acknowledged.
     fn write_snapshot(&mut self) -> Result<()> {
-        if self.may_miss_healed_ends() {
-            return Ok(());
-        }
         // An opening discards a snapshot that is ahead of the saved watermark.
         self.engine.log().acks().sync()?;
         let snapshot = self.set.encode();
@@ -259,6 +261,7 @@ impl ParkingState {
         self.saved_to = self.set.position;
         self.has_unsaved_ends = false;
         self.set.is_dirty = false;
+        self.set.has_passed_damage = false;
         Ok(())
     }
 

@@ -435,10 +435,6 @@ impl LocalStore {
         if !self.engine.close() {
             return Ok(());
         }
-        // A leader forgets its parked messages when it steps down, and would have to replay them.
-        if self.engine.log().acks().are_required() {
-            self.parking.save_before_checkpoint();
-        }
         self.replica.stop();
         self.workers.lock().stop();
         // Wait for a step that a caller is running.

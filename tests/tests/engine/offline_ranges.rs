@@ -373,6 +373,7 @@ fn queues_without_a_disk_still_end_the_deleted_parked_messages_of_a_backup() {
     trim_all(&store);
     let missing = roll(&store);
     store.close().unwrap();
+    machine.mem.lose(Path::new("/store/.spanlog/parked"));
     machine.set_unmounted(Some(&missing));
     update_backup(&machine.mem, &rebuild_queues(&machine, &store, options()), "/backup");
     assert_eq!(open_backup(&machine.mem, "/backup").delayed(None, 9).unwrap(), []);

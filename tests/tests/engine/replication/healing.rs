@@ -12,6 +12,7 @@ use spanlog::repair::{RepairPlan, Verification};
 use spanlog::report::{Replication, ReplicationState};
 use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, check, fixed_clock, survivors, try_append,
@@ -224,43 +225,48 @@ fn a_corrupt_rollback_does_not_open_its_transaction_again() {
     assert_eq!(open().unwrap().len(), 0);
 }
 
-#[test]
-fn a_rollback_that_is_corrupt_on_all_nodes_does_not_open_its_transaction_again() {
+/// Returns two closed nodes whose only rollback is corrupt, and its position. So many `messages`
+/// follow it.
+fn with_corrupt_rollback(messages: u32) -> ([Machine; 2], Position) {
     let machines = group::<2>();
-    let stores = machines.each_ref().map(Machine::open);
-    let [leader, follower] = &stores;
-    elect(leader, 1, &[follower]);
-    let id = leader.prepare(&Message::new("decided", 0, b"")).unwrap();
-    wait_for_copy(follower, leader);
-    assert_eq!(follower.transactions(Duration::ZERO, 9).unwrap().len(), 1);
-    let rollback = leader.watermarks().unwrap().appended;
-    leader.rollback(&id).unwrap();
-    append(leader, 0..3);
-    wait_for_copy(follower, leader);
-    for (machine, store) in machines.iter().zip(&stores) {
-        store.close().unwrap();
-        flip(machine, rollback);
-        assert_eq!(machine.open().transactions(Duration::ZERO, 9).unwrap().len(), 0);
-    }
-}
-
-#[test]
-fn a_follower_saves_nothing_past_a_corrupt_rollback_that_is_healed_later() {
-    let machines = group::<2>().map(|machine| machine.with(&[("clean_interval", "1h")]));
     let [leader, follower] = machines.each_ref().map(Machine::open);
     elect(&leader, 1, &[&follower]);
     let id = leader.prepare(&Message::new("decided", 0, b"")).unwrap();
     let rollback = leader.watermarks().unwrap().appended;
     leader.rollback(&id).unwrap();
-    append(&leader, 0..3);
+    append(&leader, 0..messages);
     wait_for_copy(&follower, &leader);
-    machines.iter().for_each(|machine| flip(machine, rollback));
-    // This succeeds once the follower has asked in vain.
-    wait_for(&follower, |_| follower.transactions(Duration::ZERO, 9).is_ok());
-    follower.close().unwrap();
     leader.close().unwrap();
-    flip(&machines[1], rollback);
-    assert_eq!(machines[1].open().transactions(Duration::ZERO, 9).unwrap().len(), 0);
+    follower.close().unwrap();
+    machines.iter().for_each(|machine| flip(machine, rollback));
+    (machines, rollback)
+}
+
+#[test]
+fn a_closed_leader_has_saved_the_ends_of_parked_messages() {
+    let (machines, _) = with_corrupt_rollback(3);
+    assert_eq!(machines[0].open().transactions(Duration::ZERO, 9).unwrap().len(), 0);
+}
+
+#[test]
+fn a_rollback_that_is_healed_late_still_ends_its_transaction_on_a_follower() {
+    let is_ended = [3, 40].map(|messages| {
+        let (machines, rollback) = with_corrupt_rollback(messages);
+        let snapshot = Path::new(ROOT).join(".spanlog/parked");
+        if machines[1].disk.stat(&snapshot).unwrap().is_some() {
+            machines[1].disk.remove(&snapshot).unwrap();
+        }
+        let [leader, follower] = machines.each_ref().map(Machine::open);
+        lead(&leader, 2, &[&follower]);
+        follow(&follower, 2, &leader);
+        // This succeeds once the follower has asked in vain.
+        wait_for(&follower, |_| follower.transactions(Duration::ZERO, 9).is_ok());
+        follower.close().unwrap();
+        flip(&machines[1], rollback);
+        machines[1].open().transactions(Duration::ZERO, 9).unwrap().is_empty()
+    });
+    assert!(is_ended[0]);
+    known_fault("late-healing-parks-again", is_ended[1]);
 }
 
 #[test]

@@ -77,6 +77,12 @@ fn count_computed(store: &Store) -> usize {
     segments.iter().filter(|segment| is_parity(segment.path.parent().unwrap())).count()
 }
 
+/// Returns the number of segments that the store reads from mirrors or parities.
+fn count_stand_ins(store: &Store) -> usize {
+    let is_stand_in = |path: &Path| path.ancestors().any(|folder| folder.ends_with("log.mirror"));
+    store.segments().unwrap().iter().filter(|segment| is_stand_in(&segment.path)).count()
+}
+
 /// Shuts down one of the disks that are left after `turn` replacements, and takes it from `disks`.
 /// It is the active one, unless that is new.
 fn destroy_disk(store: &Store, disks: &mut Vec<Mount>, turn: usize) -> Mount {
@@ -258,21 +264,26 @@ impl Writer {
 }
 
 /// Only the store's own threads rebuild the disks. No call may fail.
-#[test]
-fn with_parity_every_disk_is_destroyed_and_replaced_under_load() {
+fn replace_every_disk_under_load(redundancy: Redundancy) {
     let top = tempfile::tempdir().unwrap();
     let Some(mut disks) = mounted("twelve disks", twelve_disks(top.path())) else { return };
     let root = top.path().join("root");
     // No file of the key index gets full. Whether it moves would depend on how full the disk of
     // the temporary directory is.
-    let options = options_with(&disks, Redundancy::Parity, 16 << 10);
+    let options = options_with(&disks, redundancy, 16 << 10);
     let options = options.index_slots(Some(10_000)).index_entries(Some(100_000));
     let store = Store::open(&root, options.background(false)).unwrap();
+    let has_parity = redundancy == Redundancy::Parity;
     let mut filled = 0;
-    fill_groups(&store, &disks, || {
+    let mut append = || {
         append_with_keys(&store, filled, false);
         filled += 1;
-    });
+    };
+    if has_parity {
+        fill_groups(&store, &disks, append);
+    } else {
+        append();
+    }
     store.close().unwrap();
 
     let options = Options::new().background(true).probe_interval(Duration::from_millis(100));
@@ -285,6 +296,7 @@ fn with_parity_every_disk_is_destroyed_and_replaced_under_load() {
         check_keys(&store, number);
     };
     let mut finished = 0;
+    let mut stand_ins = 0;
     let mut computed = 0;
     thread::scope(|scope| {
         let _running = [
@@ -303,12 +315,14 @@ fn with_parity_every_disk_is_destroyed_and_replaced_under_load() {
             });
             wait_until("messages stay offline", || store.losses().unwrap().is_empty());
             // The rebuild begins with the replacement, and could end before a later count.
+            stand_ins += count_stand_ins(&store);
             computed += count_computed(&store);
             disks.push(replace_disk(&store, &dead, turn));
         }
         wait_until("the store stays unprotected", || is_protected(&store));
     });
-    assert!(computed > 0, "no parity was used");
+    assert!(stand_ins > 0, "no second copy was used");
+    assert_eq!(computed > 0, has_parity);
     wait_until("jobs are missing", || {
         finish_ready_jobs(&cursor, &mut finished);
         finished == writer.appended()
@@ -320,12 +334,22 @@ fn with_parity_every_disk_is_destroyed_and_replaced_under_load() {
     disks.iter().for_each(Mount::mount_again);
     let store = Store::open(&root, Options::new().background(false)).unwrap();
     assert_eq!(store.losses().unwrap(), []);
-    assert_eq!(count_computed(&store), 0);
+    assert_eq!(count_stand_ins(&store), 0);
     check_messages(&store, 0..finished);
     (0..finished).for_each(|number| check_keys(&store, number));
     let counts = store.job_counts("t", "workers").unwrap();
     assert_eq!((counts.ready, counts.running), (0, 0));
     store.close().unwrap();
+}
+
+#[test]
+fn with_mirrors_every_disk_is_destroyed_and_replaced_under_load() {
+    replace_every_disk_under_load(Redundancy::Mirror);
+}
+
+#[test]
+fn with_parity_every_disk_is_destroyed_and_replaced_under_load() {
+    replace_every_disk_under_load(Redundancy::Parity);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use super::loss::AUDITOR;
 use super::maintenance::{repair, repair_on, verify};
 use super::model::{JOBS, Kind, State};
 use super::policy::giving;
-use super::redundancy::is_redundant;
+use super::redundancy::{is_redundant, protected_end};
 use super::view::{View, read_state};
 use super::world::{MAX_DIRS, World, dir_path};
 use super::{health, liveness};
@@ -103,6 +103,15 @@ impl World {
         self.snapshot = None;
     }
 
+    /// Like [`World::lose`], for the part of `range` after the [`protected_end`].
+    fn lose_unprotected(&mut self, range: std::ops::Range<u64>, protected: u64) {
+        self.lose(if range.end <= protected {
+            0..0
+        } else {
+            range.start.max(protected)..range.end
+        });
+    }
+
     /// Replaces a file or a directory by its copy in a snapshot.
     fn copy_back(&self, snapshot: &Snapshot, path: &Path) -> Checked {
         let mut paths: Vec<_> =
@@ -125,6 +134,7 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
     }
     let kills = world.rng.bool();
     let segments = world.shut_down(kills)?;
+    let protected = protected_end(world)?;
     let dir = world.dirs[world.rng.usize(..world.dirs.len())].clone();
     world.note(format!("the disk of {} is replaced", dir.display()));
     world.erase(&dir);
@@ -146,7 +156,8 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
     // For a segment that only a parity yields, this may be the second failure.
     let may_be_lost = |path: &Path| path.starts_with(&dir) || is_redundant(path);
     for segment in segments.iter().filter(|segment| may_be_lost(&segment.path)) {
-        world.lose(segment.base.get()..segment.base.get() + segment.len_bytes);
+        let base = segment.base.get();
+        world.lose_unprotected(base..base + segment.len_bytes, protected);
     }
     let is_reported = match opened {
         Ok(store) => store.disks()?.iter().any(|disk| disk.path == dir && disk.offline.is_some()),
@@ -361,10 +372,11 @@ fn corrupt_record(world: &mut World) -> Checked {
     let segment = segments.iter().rfind(|segment| segment.base.get() <= place.position);
     let segment = segment.expect("a stored message is in a segment");
     let at = world.rng.u64(place.position..place.end);
+    let protected = protected_end(world)?;
     world.note(format!("byte {at} of the log changes"));
     world.mem.flip(&segment.path, at - segment.base.get(), 0x10)?;
     read_and_close(world, &segment.path)?;
-    world.lose(place.position..place.end);
+    world.lose_unprotected(place.position..place.end, protected);
     let verification =
         Damage.require("verify", verify(&world.healthy_disk(), &world.clock, &world.root, None))?;
     let findings = verification.findings();
@@ -396,8 +408,9 @@ fn spoil_sector(world: &mut World) -> Checked {
     disk.set_conditions(Conditions { bad_sector, bad_sector_moves: true, ..Conditions::default() });
     let bytes = world.mem.read(&segment.path)?.unwrap_or_default();
     let base = segment.base.get();
+    let protected = protected_end(world)?;
     // The model knows only where a parked record begins.
-    world.lose(base + start_of_record(&bytes, at)..base + at + PAGE_BYTES);
+    world.lose_unprotected(base + start_of_record(&bytes, at)..base + at + PAGE_BYTES, protected);
     let options = world.options.clone();
     let verification = Liveness.require("repair", repair_on(world, &disk, &options))?;
     let findings = verification.findings();

@@ -11,11 +11,12 @@ use spanlog::internal::disk::Disk;
 use spanlog::report::{Loss, LostMessages};
 use spanlog::{CursorOptions, QueueOffset, Store};
 
-use super::Guarantee::{Backup, Damage, Jobs, Liveness};
+use super::Guarantee::{AnyDisk, Backup, Damage, Jobs, Liveness};
 use super::guarantees::{Checked, ensure};
 use super::maintenance::{BACKUP_ROOT, back_up, check_sound, verify};
 use super::model::{JOBS, State};
 use super::overlap::Other;
+use super::redundancy::protected_end;
 use super::view::{LIMITS, View};
 use super::world::World;
 use super::{healing, operations, overlap};
@@ -68,9 +69,11 @@ fn run(world: &mut World) -> Checked {
         healing::damage_and_heal(world)?;
         return check_healed(world, &before);
     }
+    let is_protected = protected_end(world)? == world.owner().watermarks()?.appended.get();
     let is_exact = abandon(world)?;
     let left = readable(world, world.owner())?;
     let lost: Messages = before.difference(&left).copied().collect();
+    ensure!(AnyDisk, lost.is_empty() || !is_protected, "a protected store has lost {lost:?}");
     check_report(world, &lost)?;
     let (delivered, missed) = audit(world)?;
     let is_job = |&(queue, _): &(usize, u64)| world.model.queues[queue].0 == JOBS;

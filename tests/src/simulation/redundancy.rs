@@ -7,7 +7,7 @@ use std::sync::Arc;
 use fastrand::Rng;
 use spanlog::config::{Redundancy, Role};
 use spanlog::internal::disk::MemDisk;
-use spanlog::report::Protection;
+use spanlog::report::{Inspection, Protection};
 use spanlog::{Error, ErrorKind, Options};
 
 use super::Fault;
@@ -39,6 +39,25 @@ pub fn lacks_second_disk(world: &World, without: Option<&Path>) -> Checked<bool>
     Ok(world.options.redundancy != Redundancy::None && disks.len() < 2)
 }
 
+/// Returns true if the store says that it is protected. Damage that is not healed yet is a first
+/// failure.
+fn may_lose_a_disk(inspection: &Inspection) -> bool {
+    inspection.redundancy.protection == Protection::Protected
+        && inspection.directories.iter().all(|row| row.damaged.is_empty())
+}
+
+/// Returns the position before which one failure must cost no record. Requires: no fault is in
+/// effect.
+pub fn protected_end(world: &World) -> Checked<u64> {
+    if world.options.redundancy == Redundancy::None {
+        return Ok(0);
+    }
+    let options = world.options.clone().read_only(true).shared(false).max_maps(1024);
+    let inspection = world.open_on(&world.healthy_disk(), options)?.inspect()?;
+    let flushed = inspection.watermarks.flushed.get();
+    Ok(if may_lose_a_disk(&inspection) { flushed.min(world.model.durable) } else { 0 })
+}
+
 /// Checks that a store without one of its disks has every durable message.
 pub fn check_any_disk_may_die(world: &mut World) -> Checked {
     // The store may not have noticed yet that one disk fails already.
@@ -49,9 +68,7 @@ pub fn check_any_disk_may_die(world: &mut World) -> Checked {
         return Ok(());
     }
     let Ok(inspection) = world.owner().inspect() else { return Ok(()) };
-    // Damage that is not healed yet is a first failure.
-    let is_sound = inspection.directories.iter().all(|row| row.damaged.is_empty());
-    if inspection.redundancy.protection != Protection::Protected || !is_sound {
+    if !may_lose_a_disk(&inspection) {
         return Ok(());
     }
     let loses_power = world.rng.bool();

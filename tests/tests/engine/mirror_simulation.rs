@@ -445,8 +445,22 @@ impl World {
                 println!("{redundancy:?}");
                 self.store.configure(&Options::new().redundancy(redundancy)).unwrap();
             }
+            4 => self.work_unprotected(),
             _ => {}
         }
+    }
+
+    /// Turns the option off for some calls. The mirrors that are left must not pass for current.
+    fn work_unprotected(&mut self) {
+        let redundancy = self.store.options().redundancy;
+        println!("no redundancy for a while");
+        self.store.configure(&Options::new().redundancy(Redundancy::None)).unwrap();
+        self.work(false);
+        if self.rng.bool() {
+            self.crash();
+        }
+        self.scheduler.begin_step();
+        self.store.configure(&Options::new().redundancy(redundancy)).unwrap();
     }
 
     fn replace(&mut self, old: &Path) {

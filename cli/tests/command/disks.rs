@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::process::Command;
 
 use serde_json::Value;
+use spanlog::config::Redundancy;
 use spanlog::report::Usage;
 use spanlog::{Message, Options, Store};
 
@@ -203,4 +204,41 @@ fn a_scrub_finds_damage_and_the_reports_show_its_age() {
     let found: Value = serde_json::from_slice(&ran.stdout).unwrap();
     assert_eq!((ran.code, found["damaged"][0]["range"]["start"].as_u64()), (1, Some(0)));
     assert_eq!(report(&cli).1["problems"][0]["kind"], "damaged");
+}
+
+#[test]
+fn the_command_the_page_and_the_metrics_show_the_protection() {
+    let cli = Cli::new();
+    let mount = |name| {
+        fs::create_dir(cli.path(name)).unwrap();
+        SmallDisk::mount(&cli.path(name), "8m")
+    };
+    let [Some(_a), Some(_b)] = ["a", "b"].map(mount) else {
+        return println!("skipped: no permission to mount a file system");
+    };
+    let check = |state: &str| {
+        for (line, expected) in [
+            ("disks", format!("\nredundancy {state}: ")),
+            ("inspect map", format!(">{state}: ")),
+            ("inspect metrics", format!("\nspanlog_protection{{state=\"{state}\"}} 1\n")),
+        ] {
+            let text = String::from_utf8(cli.run(line).stdout).unwrap();
+            assert!(text.contains(&expected), "{text}");
+        }
+    };
+    let created = cli.run("init --directory @/a/log --directory @/b/log --segment-size 64KiB");
+    assert!(created.stderr.contains("the store is unprotected: "), "{created:?}");
+    check("unprotected");
+
+    // Without threads, the old segments get no mirrors yet.
+    let store = Store::open(cli.path("store"), Options::new().background(false)).unwrap();
+    for _ in 0..200 {
+        store.append(&Message::new("web", 0, &[1; 1000])).unwrap();
+    }
+    store.flush().unwrap();
+    store.configure(&Options::new().redundancy(Redundancy::Mirror)).unwrap();
+    store.close().unwrap();
+    check("degraded");
+    cli.run("disks rebalance --apply").text_with_warnings();
+    check("protected");
 }

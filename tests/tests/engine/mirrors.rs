@@ -523,6 +523,11 @@ fn protection_returns_without_a_person_so_that_a_second_disk_may_die() {
         let report = store.inspect().unwrap().redundancy;
         assert_eq!(report.protection, Protection::Rebuilding);
         assert!(report.remaining_ms.is_some(), "{report:?}");
+        let text = store.metrics().unwrap().metrics_text();
+        let bytes = format!("rebuild_remaining_bytes {}\n", report.remaining_bytes);
+        for line in ["protection{state=\"rebuilding\"} 1", "rebuild_remaining_seconds ", &bytes] {
+            assert!(text.contains(&format!("\nspanlog_{line}")), "{text}");
+        }
         settle(&machine, &store);
         assert_eq!(protection(&store), Protection::Protected);
         store.close().unwrap();

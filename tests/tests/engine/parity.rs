@@ -216,6 +216,31 @@ fn a_rebuild_of_mirrors_writes_most_disks_at_once_and_keeps_to_its_rate() {
 }
 
 #[test]
+fn a_rebuild_reads_the_next_bytes_of_a_group_while_it_writes() {
+    const STEP_BYTES: u64 = 128 << 10;
+    let (machine, options) = with_disks(4, 1 << 30);
+    let store = machine.open(options.segment_size(2 * STEP_BYTES).move_rate(10 * STEP_BYTES));
+    for _ in 0..18 {
+        store.append(&Message::new(TOPIC, 0, &vec![7; 120 << 10])).unwrap();
+    }
+    store.flush().unwrap();
+    settle(&machine, &store);
+    machine.mem.lose(&disk(1));
+    machine.probe_after(&store, 1000);
+    store.remove_directory(disk(1)).unwrap();
+    let is_half_done = (0..100).any(|_| {
+        store.run(Task::Move).unwrap();
+        store.moves().unwrap().copied_bytes == STEP_BYTES
+    });
+    assert!(is_half_done);
+    let before = machine.disk.read_bytes();
+    store.run(Task::Move).unwrap();
+    assert_eq!(store.moves().unwrap().moved_segments, 1);
+    let bytes = machine.disk.read_bytes() - before;
+    assert!(bytes < 2 * STEP_BYTES, "{bytes} bytes are more than the comparison needs");
+}
+
+#[test]
 fn a_short_outage_changes_no_group() {
     let (machine, store) = filled(6, |options| options);
     let before = (parities(&machine), path_of(&store, 1));

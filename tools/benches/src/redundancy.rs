@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{Advice, fadvise, syncfs};
-use spanlog::config::Redundancy;
+use spanlog::config::{Redundancy, Role};
 use spanlog::report::Protection;
 use spanlog::{Options, Store};
 
@@ -110,8 +110,12 @@ impl Subject<'_> {
         let start = Instant::now();
         // The last segment stays a little short, so that no further one begins.
         let body_bytes = fill(&store, size(42, 12) * SEGMENT_BYTES - (2 << 20))?;
-        let has_parities = self.redundancy == Redundancy::Parity;
-        let end = if has_parities { wait_for_parities(&store)? } else { Instant::now() };
+        let mut end = Instant::now();
+        if self.redundancy == Redundancy::Parity {
+            // This wakes the mover, which may otherwise rest for as long as the appends have taken.
+            store.set_role(self.mounts[0].join("log"), Role::ReadWrite)?;
+            end = wait_for_parities(&store)?;
+        }
         check_protection(&store, self.redundancy)?;
         store.close()?;
         let amplification = (self.device_bytes()? - before) as f64 / body_bytes as f64;

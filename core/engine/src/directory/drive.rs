@@ -462,6 +462,23 @@ impl Drive {
         self.start(work).wait(limit, || true).unwrap_or_else(|| Err(self.offline_error()))
     }
 
+    /// Like [`Drive::call`], but runs `meanwhile` before it waits.
+    pub(crate) fn call_beside<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+        meanwhile: impl FnOnce(),
+    ) -> Result<T> {
+        if is_pooled() {
+            return work();
+        }
+        if self.hangs() {
+            return Err(self.offline_error());
+        }
+        let call = self.start(work);
+        meanwhile();
+        call.wait(CALL_LIMIT, || true).unwrap_or_else(|| Err(self.offline_error()))
+    }
+
     /// Like [`Drive::call`], for `work` that only reads. A frozen disk still serves it.
     pub(crate) fn call_to_read<T: Send + 'static>(
         self: &Arc<Self>,

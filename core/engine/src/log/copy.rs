@@ -11,6 +11,7 @@
 //! | `seal.rs` | is unfinished, but read-only | the same |
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
@@ -116,10 +117,14 @@ impl SegmentCopy {
         Err(CopyError::Source(error))
     }
 
-    /// Reads the next bytes of a finished segment, up to `end`. Gives up if its disk hangs.
-    pub(super) fn read_source(&self, directories: &Directories, end: Position) -> Result<Vec<u8>> {
-        let at = self.copied - self.source.base();
-        let mut bytes = vec![0; (end - self.copied) as usize];
+    /// Reads a `range` of a finished segment. Gives up if its disk hangs.
+    pub(super) fn read_source(
+        &self,
+        directories: &Directories,
+        range: Range<Position>,
+    ) -> Result<Vec<u8>> {
+        let at = range.start - self.source.base();
+        let mut bytes = vec![0; (range.end - range.start) as usize];
         let source = Arc::clone(&self.source);
         directories.drives().call_to_read(source.directory(), move || {
             let file = source.file_to_read()?;
@@ -148,12 +153,27 @@ pub(crate) fn write_and_compare(
     at: u64,
     bytes: Vec<u8>,
 ) -> Result<u64> {
+    write_beside(directories, target, at, bytes, || {})
+}
+
+/// Like [`write_and_compare`], and runs `meanwhile` while the device works.
+pub(super) fn write_beside(
+    directories: &Directories,
+    target: &Segment,
+    at: u64,
+    bytes: Vec<u8>,
+    meanwhile: impl FnOnce(),
+) -> Result<u64> {
     let file = target.file()?;
-    let written = directories.drives().call(target.directory(), move || {
+    let write = move || {
         let written = write_used(file.as_ref(), at, &bytes)?;
         compare_with_device(file.as_ref(), at, &bytes)?;
         Ok(written)
-    });
+    };
+    let written = match directories.drives().drive(target.directory()) {
+        Some(drive) => drive.call_beside(write, meanwhile),
+        None => write(),
+    };
     let dir = target.path().parent().expect("a segment file is in a directory");
     written.map_err(|error| error.at(dir))
 }

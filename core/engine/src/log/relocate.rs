@@ -3,19 +3,21 @@
 //! `directory/moving.rs` describes how the copy replaces the old file. No step holds a lock of the
 //! log while it waits for a disk.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::directory::retention::Directory;
-use crate::directory::{Directories, OldFiles, Removal};
+use crate::directory::{Directories, OldFiles, Removal, STRIPE_BYTES};
 use crate::disk::{HEAD_BYTES, is_device_error};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::is_moving;
+use crate::files::segment::parity::group_of;
 use crate::files::segment::{
     Segment, SegmentList, SegmentLocation, increment_end, is_mirror, used_bytes,
 };
 use crate::log::Log;
-use crate::log::copy::SegmentCopy;
+use crate::log::copy::{SegmentCopy, write_beside};
 use crate::log::copy_error::{CopyError, CopyResult};
 use crate::log::examine::Examiner;
 use crate::log::failed_files::clear_failure;
@@ -29,6 +31,9 @@ const PATIENCE_MS: i64 = 3000;
 
 /// If more than one in so many bytes of a segment are unreadable, its disk fails as a whole.
 const BAD_SHARE: u64 = 8;
+
+/// A segment that a parity yields is copied in at least this many steps, so that they can overlap.
+const COMPUTED_STEPS: u64 = 4;
 
 /// What a move does about sectors that stay unreadable (`docs/design/damage.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +60,8 @@ pub(crate) struct Relocation {
     first_retry_ms: Option<i64>,
     /// The offset after the last byte other than zero that was read.
     data_end: u64,
+    /// The next bytes of a source that a parity yields, if the last step has computed them.
+    ahead: Option<Vec<u8>>,
 }
 
 impl Relocation {
@@ -86,6 +93,7 @@ impl Relocation {
             retries: 0,
             first_retry_ms: None,
             data_end: 0,
+            ahead: None,
         })
     }
 
@@ -115,23 +123,50 @@ impl Relocation {
         if self.copy.copied == self.used_end {
             return self.retry(bad_sectors).map(|()| 0);
         }
-        let end = self.used_end.min(self.copy.copied + max_bytes);
         let at = self.copied_bytes();
-        let mut read = self.copy.read_source(&self.directories, end);
+        let mut range = self.range_from(self.copy.copied, max_bytes);
+        let mut read = match self.ahead.take() {
+            Some(bytes) => {
+                range.end = range.start + bytes.len() as u64;
+                Ok(bytes)
+            }
+            None => self.copy.read_source(&self.directories, range.clone()),
+        };
+        let end = range.end;
         if read.as_ref().is_err_and(is_device_error) {
-            log.damage.suspect(self.copy.copied..end);
+            log.damage.suspect(range);
             if bad_sectors == BadSectors::LeaveBehind {
                 read = self.sectors.read(at..end - self.copy.source.base());
             }
         }
         let bytes = read.map_err(CopyError::Source)?;
         self.check_bad_bytes(MAX_LOCATED_BYTES)?;
-        let written = self.copy.write_and_compare(&self.directories, at, bytes)?;
+        let next = self.range_from(end, max_bytes);
+        let reads_ahead = self.is_computed() && !next.is_empty();
+        // The disks of the group work while the target does. The next step meets an error again.
+        let read_ahead = || {
+            if reads_ahead {
+                self.ahead = self.copy.read_source(&self.directories, next).ok();
+            }
+        };
+        let written = write_beside(&self.directories, &self.copy.target, at, bytes, read_ahead);
+        let written = written.map_err(CopyError::Target)?;
         self.copy.copied = end;
         if written > 0 {
             self.data_end = at + written;
         }
         Ok(written)
+    }
+
+    fn is_computed(&self) -> bool {
+        group_of(self.copy.source.path()).is_some()
+    }
+
+    /// Returns what a step that begins at `start` copies.
+    fn range_from(&self, start: Position, max_bytes: u64) -> Range<Position> {
+        let part_bytes = STRIPE_BYTES.max(self.copy.source.len_bytes() / COMPUTED_STEPS);
+        let len = if self.is_computed() { max_bytes.min(part_bytes) } else { max_bytes };
+        start..self.used_end.min(start + len)
     }
 
     /// Copies the bad sectors that have become readable.

@@ -125,7 +125,7 @@ fn copy_with_padding(
     let base = copy.source.base();
     while copy.copied < end {
         let next = end.min(copy.copied + CHUNK_BYTES);
-        let bytes = copy.read_source(directories, next)?;
+        let bytes = copy.read_source(directories, copy.copied..next)?;
         write_and_compare(directories, &copy.target, copy.copied - base, bytes)?;
         copy.copied = next;
     }

@@ -100,6 +100,12 @@ impl NewParity {
     /// # Errors
     /// Those of their disks.
     pub(crate) fn examine_to(&mut self, log: &Log, end: u64) -> Result<()> {
+        // This fills the cache from all disks at once. The examination meets an error again.
+        for at in (self.written..end).step_by(STRIPE_BYTES as usize) {
+            if self.read_members(log, &(at..end.min(at + STRIPE_BYTES))).is_err() {
+                break;
+            }
+        }
         for ((member, _), used) in self.members.iter().zip(&mut self.header.used) {
             let base = member.base();
             // Otherwise its padding was reached.
@@ -162,10 +168,14 @@ impl NewParity {
         Ok(())
     }
 
-    fn write_stripe(&self, log: &Log, blocks: &Range<u64>) -> Result<()> {
+    fn read_members(&self, log: &Log, blocks: &Range<u64>) -> Result<Vec<Vec<u8>>> {
         let extent = |member: &Arc<Segment>| Extent::of(&member.location(), blocks.clone());
         let extents = self.members.iter().map(|(member, _)| extent(member)).collect();
-        let mut parts = read_extents(log.directories.drives(), extents)?;
+        read_extents(log.directories.drives(), extents)
+    }
+
+    fn write_stripe(&self, log: &Log, blocks: &Range<u64>) -> Result<()> {
+        let mut parts = self.read_members(log, blocks)?;
         let mut sum = vec![0; parts[0].len()];
         for ((member, _), part) in self.members.iter().zip(&mut parts) {
             self.header.mask(member.base(), blocks.start, part);

@@ -60,8 +60,8 @@ pub(crate) struct Relocation {
     first_retry_ms: Option<i64>,
     /// The offset after the last byte other than zero that was read.
     data_end: u64,
-    /// The next bytes of a source that a parity yields, if the last step has computed them.
-    ahead: Option<Vec<u8>>,
+    /// The end and the outcome of the next read, if the last step has made it already.
+    ahead: Option<(Position, Result<Vec<u8>>)>,
 }
 
 impl Relocation {
@@ -124,17 +124,12 @@ impl Relocation {
             return self.retry(bad_sectors).map(|()| 0);
         }
         let at = self.copied_bytes();
-        let mut range = self.range_from(self.copy.copied, max_bytes);
-        let mut read = match self.ahead.take() {
-            Some(bytes) => {
-                range.end = range.start + bytes.len() as u64;
-                Ok(bytes)
-            }
-            None => self.copy.read_source(&self.directories, range.clone()),
-        };
-        let end = range.end;
+        let (end, mut read) = self.ahead.take().unwrap_or_else(|| {
+            let range = self.range_from(self.copy.copied, max_bytes);
+            (range.end, self.copy.read_source(&self.directories, range))
+        });
         if read.as_ref().is_err_and(is_device_error) {
-            log.damage.suspect(range);
+            log.damage.suspect(self.copy.copied..end);
             if bad_sectors == BadSectors::LeaveBehind {
                 read = self.sectors.read(at..end - self.copy.source.base());
             }
@@ -143,10 +138,10 @@ impl Relocation {
         self.check_bad_bytes(MAX_LOCATED_BYTES)?;
         let next = self.range_from(end, max_bytes);
         let reads_ahead = self.is_computed() && !next.is_empty();
-        // The disks of the group work while the target does. The next step meets an error again.
+        // The disks of the group work while the target does.
         let read_ahead = || {
             if reads_ahead {
-                self.ahead = self.copy.read_source(&self.directories, next).ok();
+                self.ahead = Some((next.end, self.copy.read_source(&self.directories, next)));
             }
         };
         let written = write_beside(&self.directories, &self.copy.target, at, bytes, read_ahead);

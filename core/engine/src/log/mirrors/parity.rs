@@ -100,10 +100,13 @@ impl NewParity {
     /// # Errors
     /// Those of their disks.
     pub(crate) fn examine_to(&mut self, log: &Log, end: u64) -> Result<()> {
-        // This fills the cache from all disks at once. The examination meets an error again.
+        // This fills the cache from all disks at once.
         for at in (self.written..end).step_by(STRIPE_BYTES as usize) {
-            if self.read_members(log, &(at..end.min(at + STRIPE_BYTES))).is_err() {
-                break;
+            match self.read_members(log, &(at..end.min(at + STRIPE_BYTES))) {
+                Ok(_) => {}
+                Err(error) if error.kind() == ErrorKind::Offline => return Err(error),
+                // The examination lists the damage.
+                Err(_) => break,
             }
         }
         for ((member, _), used) in self.members.iter().zip(&mut self.header.used) {

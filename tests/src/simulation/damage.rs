@@ -10,7 +10,7 @@ use spanlog::internal::disk::{Access, Disk, MemDisk};
 use spanlog::report::SegmentReport;
 use spanlog::{Error, ErrorKind, Options, ReadLimits};
 
-use super::Guarantee::{Answers, BadFile, Damage, Liveness, Parked, Survival};
+use super::Guarantee::{Answers, AnyDisk, BadFile, Damage, Liveness, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
 use super::loss::AUDITOR;
 use super::maintenance::{repair, repair_on, verify};
@@ -145,7 +145,9 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
     if let Ok(store) = &opened
         && world.lost_power
     {
-        world.rewind_model(store.watermarks()?.appended.get())?;
+        let end = store.watermarks()?.appended.get();
+        ensure!(AnyDisk, end >= protected, "a protected log ends at {end}, before {protected}");
+        world.rewind_model(end)?;
     }
     // A store that continues by itself has to know all offsets.
     if opened.is_ok() {

@@ -257,6 +257,38 @@ fn a_dead_disk_and_a_power_failure_together_cost_no_durable_message() {
     }
 }
 
+#[test]
+fn a_crash_in_a_checkpoint_after_the_clock_was_set_back_voids_no_mirror() {
+    for nth in 1.. {
+        let (machine, store) = filled(mirrored());
+        machine.clock.advance(60_000);
+        store.run(Task::Checkpoint).unwrap();
+        machine.clock.set(machine.clock.now_ms() - 3_600_000);
+        append(&store, COUNT..COUNT + 1);
+        store.flush().unwrap();
+        store.wait_indexed().unwrap();
+        let active = active_directory(&store);
+        machine.disk.fail_from(nth);
+        drop(store.run(Task::Checkpoint));
+        let rest = restarted(&machine, machine.mem.kill());
+        rest.mem.lose(Path::new(&active));
+        check(&rest.open(options()), 0..COUNT + 1);
+        if machine.disk.fired().is_empty() {
+            return assert!(nth > 5, "no checkpoint was written");
+        }
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_the_checkpoint_of_rocketmq_voids_no_mirror() {
+    let (machine, store) = filled(mirrored());
+    store.close().unwrap();
+    machine.mem.flip(&Path::new(ROOT).join("checkpoint"), 1, 1).unwrap();
+    machine.mem.lose(Path::new(DIRS[1]));
+    let store = machine.open(options().allow_offline(true));
+    known_fault("flipped-checkpoint-voids-mirrors", store.losses().unwrap().is_empty());
+}
+
 /// On two disks, the one with a new segment also has the mirror of the previous one.
 #[test]
 fn a_segment_without_a_durable_record_is_not_awaited() {

@@ -181,6 +181,7 @@ impl<'a> Checkpointer<'a> {
         // The queues may have grown past `position`, and readers must be able to follow them.
         engine.log.acks.sync()?;
         let disk = engine.disk.as_ref();
+        lower_rocketmq_time(engine, table.last)?;
         let path = private_dir(&engine.root).join(OFFSET_TABLE);
         write_metadata(engine, || disk.replace(&path, &offset_table))?;
         checkpoints.offset_table.store(position.get(), Ordering::Release);
@@ -340,6 +341,19 @@ pub(crate) fn save_catalogue(engine: &Engine, catalogue: &Catalogue) -> Result<(
 pub(crate) fn write_metadata(engine: &Engine, write: impl Fn() -> Result<()>) -> Result<()> {
     rebuilding_bad_files(engine.disk.as_ref(), &engine.root, || {
         engine.directories.write_with_reserve(&write)
+    })
+}
+
+/// Updates RocketMQ's checkpoint if its time is later than that of the `last` record of a new offset
+/// table. After a crash, that would pass for the work of a broker, which voids the newest mirrors.
+fn lower_rocketmq_time(engine: &Engine, last: Option<(Position, i64)>) -> Result<()> {
+    let Some((_, last_ms)) = last.filter(|_| engine.log.mirrors.is_used()) else { return Ok(()) };
+    let disk = engine.disk.as_ref();
+    write_metadata(engine, || {
+        if RocketmqCheckpoint::read(disk, &engine.root)?.log_time_ms <= last_ms {
+            return Ok(());
+        }
+        RocketmqCheckpoint::write(disk, &engine.root, last, None)
     })
 }
 

@@ -653,6 +653,25 @@ fn a_repair_gives_up_no_record_that_a_mirror_has() {
     check(&machine.open(options()), 0..COUNT);
 }
 
+#[test]
+fn a_repair_heals_a_stand_in_from_its_second_mirror() {
+    let (machine, store) = filled(mirrored());
+    machine.mem.lose(&mount_of(&store.segments().unwrap()[1].path));
+    settle(&machine, &store);
+    machine.clock.advance(GRACE_MS);
+    settle(&machine, &store);
+    store.close().unwrap();
+    let options = options().allow_offline(true);
+    let reader = machine.open(options.clone().read_only(true));
+    machine.mem.flip(&reader.segments().unwrap()[1].path, 100, 1).unwrap();
+    let mut found = Verification::on(machine.mem.clone(), fixed_clock(), ROOT, &options).unwrap();
+    found.run().unwrap();
+    let plan = RepairPlan::of(&found).unwrap();
+    assert!(matches!(plan.actions(), [RepairAction::Heal { .. }]), "{:?}", plan.actions());
+    plan.apply().unwrap();
+    check(&machine.open(options), 0..COUNT);
+}
+
 /// The opening checks that record, and would otherwise refuse the log.
 #[test]
 fn an_opening_heals_the_last_record_of_a_closed_store() {

@@ -10,6 +10,7 @@ use crate::disk::slots::Slots;
 use crate::disk::{Access, File, is_device_error, ok_unless_exhausted, parent_of};
 use crate::error::Result;
 use crate::files::segment::name::segment_name;
+use crate::files::segment::parity::group_of;
 use crate::files::segment::{Mirror, Segment, SegmentList, is_mirror};
 use crate::log::{Scan, StopReason};
 use crate::options::{OnDamage, Role};
@@ -396,11 +397,11 @@ pub fn remove_mirrors_of(survey: &Survey, ranges: &[Range<Position>]) -> Result<
     Ok(())
 }
 
-/// Returns true if a mirror has the record at `position`, and its segment has a file of its own.
+/// Returns true if a mirror has the record at `position`, and its segment is not computed.
 #[must_use]
 pub fn can_heal(survey: &Survey, position: Position) -> bool {
     let snapshot = &survey.snapshot;
-    snapshot.find(position).is_some_and(|segment| !is_mirror(segment))
+    snapshot.find(position).is_some_and(|segment| group_of(segment.path()).is_none())
         && snapshot.prefix_at(position).is_none()
         && snapshot.mirrors_at(position).iter().any(|mirror| mirror.has_record_at(position))
 }

@@ -627,8 +627,10 @@ fn what_a_reader_finds_is_healed_without_a_scrub() {
     let (machine, store) = filled(mirrored());
     machine.mem.flip(&store.segments().unwrap()[1].path, 100, 1).unwrap();
     assert_eq!(survivors(&store).errors.len(), 1);
+    assert_eq!(protection(&store), Protection::Degraded, "only the mirror has that record");
     settle(&machine, &store);
     check(&store, 0..COUNT);
+    assert_eq!(protection(&store), Protection::Protected);
 }
 
 #[test]

@@ -1,11 +1,15 @@
 //! Says whether a store would survive the loss of a disk.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::layout::Layout;
 use super::rebuild::Progress;
+use crate::base::offsets::Position;
 use crate::choices;
 use crate::engine::Engine;
+use crate::files::segment::Segment;
 
 /// Whether a store would survive the loss of any one disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,6 +49,21 @@ pub struct RedundancyReport {
     pub blocked: Option<String>,
 }
 
+/// Returns the bases of the segments with damage that a mirror may still heal. That mirror has the
+/// only copy of those records.
+fn unhealed_segments(engine: &Engine, layout: &Layout) -> BTreeSet<Position> {
+    let segments = &layout.segments;
+    let mut bases = BTreeSet::new();
+    for damaged in engine.log.damage.ranges() {
+        for mirror in segments.mirrors_in(&damaged.positions) {
+            if !mirror.was_asked_in_vain() && !segments.is_standing_in(mirror) {
+                bases.insert(mirror.file.base());
+            }
+        }
+    }
+    bases
+}
+
 /// Returns the report for a `layout`. `is_moving` is true if segments are being rebuilt by moves,
 /// and `has_gaps` if parts of the log are offline.
 pub(crate) fn report_redundancy(
@@ -55,8 +74,9 @@ pub(crate) fn report_redundancy(
     has_gaps: bool,
 ) -> RedundancyReport {
     let mut report = RedundancyReport::default();
-    for segment in layout.durable().iter().filter(|one| layout.is_on() && !layout.is_protected(one))
-    {
+    let unhealed = unhealed_segments(engine, layout);
+    let is_at_risk = |one: &Segment| !layout.is_protected(one) || unhealed.contains(&one.base());
+    for segment in layout.durable().iter().filter(|one| layout.is_on() && is_at_risk(one)) {
         report.remaining_segments += 1;
         report.remaining_bytes += segment.allocated_bytes();
     }

@@ -525,6 +525,29 @@ fn the_root_may_die_with_any_directory() {
 }
 
 #[test]
+fn the_mirror_of_the_first_segment_stands_in_although_a_loss_follows_it() {
+    let (machine, store) = filled(options());
+    let [first, second] = [0, 1].map(|at| mount_of(&store.segments().unwrap()[at].path));
+    let lose = |dir: &Path| {
+        machine.mem.lose(dir);
+        machine.probe_after(&store, 1000);
+        store.remove_directory(dir).unwrap();
+    };
+    lose(&second);
+    store.add_directory(&DirectoryOptions::new(&second)).unwrap();
+    store.configure(&Options::new().redundancy(Redundancy::Mirror)).unwrap();
+    settle(&machine, &store);
+    // So the removal cannot rename it.
+    let mirror = mirror_of(machine.mem.as_ref(), &store.segments().unwrap()[0].path);
+    store.set_role(mount_of(&mirror), Role::ReadOnly).unwrap();
+    lose(&first);
+    store.close().unwrap();
+    let store = machine.open(bare_options());
+    assert_eq!(store.segments().unwrap()[0].base, Position::ZERO);
+    assert_eq!(survivors(&store).numbers.first(), Some(&0));
+}
+
+#[test]
 fn a_short_outage_copies_no_finished_segment() {
     let (machine, store) = filled(mirrored());
     let paths = || Vec::from_iter(store.segments().unwrap().into_iter().map(|one| one.path));

@@ -335,9 +335,9 @@ pub(crate) fn list_stand_ins(
         let Err(at) = segments.binary_search_by_key(&file.base(), |found| found.base) else {
             continue;
         };
-        // A broker deletes the first segments. Their mirrors must not leave a gap.
+        // A broker deletes the first segments. Their mirrors must not leave a new gap.
         let is_joined = at > 0 || segments.first().is_none_or(|first| first.base == file.end());
-        if (is_joined || is_partial)
+        if (is_joined || is_partial || registry.is_given_up(file.end()))
             && !registry.is_given_up(file.base())
             && inventory.faults.iter().all(|fault| fault.found.base != file.base())
         {

@@ -88,10 +88,11 @@ fn unreadable_segments(survey: &Survey) -> Vec<Position> {
 /// Returns a mirror that has all durable records of the segment at `base`, and may take its place.
 fn intact_mirror(survey: &Survey, base: Position) -> Option<Arc<Mirror>> {
     let registry = survey.directories.registry();
-    // No mirror stands in for the first segment if a gap follows it.
+    // No mirror stands in for the first segment if a gap follows it that was not abandoned.
     let first = survey.snapshot.segments().iter().find(|segment| segment.base() != base);
+    let end = base + registry.segment_len;
     if registry.is_given_up(base)
-        || first.is_some_and(|one| one.base() > base + registry.segment_len)
+        || first.is_some_and(|one| one.base() > end) && !registry.is_given_up(end)
     {
         return None;
     }

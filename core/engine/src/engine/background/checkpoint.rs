@@ -344,8 +344,8 @@ pub(crate) fn write_metadata(engine: &Engine, write: impl Fn() -> Result<()>) ->
     })
 }
 
-/// Updates RocketMQ's checkpoint if its time is later than that of the `last` record of a new offset
-/// table. After a crash, that would pass for the work of a broker, which voids the newest mirrors.
+/// Updates RocketMQ's checkpoint if its time is later than that of the `last` record of a new
+/// offset table. After a crash, that would pass for the work of a broker, and void mirrors.
 fn lower_rocketmq_time(engine: &Engine, last: Option<(Position, i64)>) -> Result<()> {
     let Some((_, last_ms)) = last.filter(|_| engine.log.mirrors.is_used()) else { return Ok(()) };
     let disk = engine.disk.as_ref();

@@ -539,6 +539,9 @@ fn the_mirror_of_the_first_segment_stands_in_although_a_loss_follows_it() {
     settle(&machine, &store);
     // So the removal cannot rename it.
     let mirror = mirror_of(machine.mem.as_ref(), &store.segments().unwrap()[0].path);
+    while [&first, &mount_of(&mirror)].contains(&&active_directory(&store)) {
+        store.append_durable(&Message::new("other", 0, &[1; 1000])).unwrap();
+    }
     store.set_role(mount_of(&mirror), Role::ReadOnly).unwrap();
     lose(&first);
     store.close().unwrap();

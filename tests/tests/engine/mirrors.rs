@@ -544,7 +544,17 @@ fn the_mirror_of_the_first_segment_stands_in_although_a_loss_follows_it() {
     }
     store.set_role(mount_of(&mirror), Role::ReadOnly).unwrap();
     lose(&first);
+    let segments = store.segments().unwrap();
     store.close().unwrap();
+
+    // A broker has deleted the segment after the loss. The old mirror must not open a new gap.
+    let shorter = restarted(&machine, machine.mem.kill());
+    let deleted = &segments[1];
+    let mut paths = mirror_files(shorter.mem.as_ref());
+    paths.retain(|path| path.file_stem() == deleted.path.file_stem());
+    paths.iter().chain([&deleted.path]).for_each(|path| shorter.mem.lose(path));
+    assert!(shorter.open(bare_options()).segments().unwrap()[0].base > deleted.base);
+
     let store = machine.open(bare_options());
     assert_eq!(store.segments().unwrap()[0].base, Position::ZERO);
     assert_eq!(survivors(&store).numbers.first(), Some(&0));

@@ -336,8 +336,9 @@ pub(crate) fn list_stand_ins(
             continue;
         };
         // A broker deletes the first segments. Their mirrors must not leave a new gap.
-        let is_joined = at > 0 || segments.first().is_none_or(|first| first.base == file.end());
-        if (is_joined || is_partial || registry.is_given_up(file.end()))
+        let is_joined = at > 0
+            || segments.first().is_none_or(|first| registry.are_given_up(file.end(), first.base));
+        if (is_joined || is_partial)
             && !registry.is_given_up(file.base())
             && inventory.faults.iter().all(|fault| fault.found.base != file.base())
         {

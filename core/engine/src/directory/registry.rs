@@ -81,6 +81,12 @@ impl Registry {
         ranges.any(|range| range.start < end && base.get() < range.end)
     }
 
+    /// Returns true if that holds for all segments from `start` to `end`.
+    pub(crate) fn are_given_up(&self, start: Position, end: Position) -> bool {
+        let mut bases = (start.get()..end.get()).step_by(self.segment_len as usize);
+        bases.all(|base| self.is_given_up(Position::new(base)))
+    }
+
     /// Returns the end of the torn range that contains `position`, if there is one.
     pub(crate) fn end_of_torn(&self, position: Position) -> Option<Position> {
         let found = self.torn.iter().find(|torn| torn.contains(&position.get()));

@@ -92,7 +92,7 @@ fn intact_mirror(survey: &Survey, base: Position) -> Option<Arc<Mirror>> {
     let first = survey.snapshot.segments().iter().find(|segment| segment.base() != base);
     let end = base + registry.segment_len;
     if registry.is_given_up(base)
-        || first.is_some_and(|one| one.base() > end) && !registry.is_given_up(end)
+        || first.is_some_and(|one| !registry.are_given_up(end, one.base()))
     {
         return None;
     }

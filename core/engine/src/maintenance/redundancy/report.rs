@@ -95,6 +95,9 @@ pub(crate) fn report_redundancy(
     if report.remaining_segments == 0 || !progress.is_busy && !is_moving {
         report.protection = Protection::Degraded;
         report.blocked = progress.blocked.as_ref().map(ToString::to_string);
+        if !unhealed.is_empty() {
+            report.blocked.get_or_insert_with(|| "some records are damaged".to_owned());
+        }
         return report;
     }
     report.protection = Protection::Rebuilding;

@@ -248,7 +248,9 @@ fn add_mirrors(survey: &mut Survey, start: Position) {
     if survey.options.read_only
         && let Ok(Some(bytes)) = survey.disk.read(&private_dir(&survey.root).join(OFFSET_TABLE))
     {
-        last = OffsetTable::decode(&bytes).and_then(|table| table.last);
+        let again = OffsetTable::decode(&bytes).and_then(|table| table.last);
+        // The later time counts, because the clock may have been set back.
+        last = again.map(|again| last.filter(|first| first.1 > again.1).unwrap_or(again));
     }
     if last.is_some_and(|(_, store_ms)| store_ms < survey.rocketmq.log_time_ms) {
         // A broker has continued the log, and knows no mirrors.

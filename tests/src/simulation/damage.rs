@@ -177,7 +177,10 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
         let is_durable = is_sound_without_cache(world)?;
         ensure!(Damage, is_durable, "the old file of a lost segment is used, and is not durable");
     }
-    world.open().map(|()| true)
+    world.open()?;
+    let end = world.opened_end;
+    ensure!(AnyDisk, end >= protected, "a protected log ends at {end}, before {protected}");
+    Ok(true)
 }
 
 /// Returns true if the closed store would have no damage after a power failure.

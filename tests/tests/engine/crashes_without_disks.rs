@@ -8,18 +8,18 @@ use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
 use spanlog::read::KeyQuery;
-use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Store};
+use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_limit;
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
-    QUEUES, ROOT, TOPIC, append, bare_options, check, fixed_clock, numbers, open, options,
+    QUEUES, ROOT, TOPIC, append, bare_options, check, files, fixed_clock, numbers, open, options,
     survivors, try_append,
 };
 
 use crate::active_disk::{active_directory, bring_back, check_whole};
 use crate::bridges::{finish_jobs, without};
-use crate::known_faults::copy;
+use crate::known_faults::{copy, trim_all};
 
 /// The messages before the checkpoint, before the crash, and in the end.
 const SAVED: u32 = 60;
@@ -187,6 +187,60 @@ fn a_crash_may_interrupt_the_rebuild_of_the_queues() {
             return;
         }
     }
+}
+
+#[test]
+fn a_crash_may_interrupt_the_shortening_of_the_queue_files() {
+    let first = Machine::with_limits(Limits { queue_weight: 1 << 16, ..Limits::DEFAULT });
+    let store = first.open(options());
+    for _ in 0..5 {
+        store.append(&Message::new("expired", 0, &[0; 3000])).unwrap();
+    }
+    trim_all(&store);
+    append(&store, 0..OLD);
+    store.close().unwrap();
+    let has_short_files =
+        |mem: &MemDisk| files(mem, Path::new(QUEUE_FILES)).iter().any(|(_, len)| *len < 400);
+    for nth in (1..).step_by(37) {
+        let machine = without(first.mem.kill(), Path::new("/none"));
+        let store = machine.open(bare_options());
+        store.configure(&Options::new().capacity(4 << 20)).unwrap();
+        machine.disk.fail_from(nth);
+        drop(store.clean(None));
+        let mem = machine.mem.crash(&mut || nth % 2 == 0);
+        check_continues(&without(mem, Path::new(DIRS[nth as usize % 3])));
+        if machine.disk.fired().is_empty() {
+            assert!(has_short_files(&machine.mem));
+            return;
+        }
+    }
+}
+
+/// A disk fails a flush, and its segment moves to another one.
+#[test]
+fn a_reader_needs_the_disk_of_the_copy_but_not_the_one_that_has_failed() {
+    let (first, store) = running();
+    let failed = active_directory(&store);
+    first.disk.kill_disk(&failed);
+    append(&store, OLD..OLD + 1);
+    store.flush().unwrap();
+    assert!(!survivors(&open_reader(&without(first.mem.kill(), &failed))).numbers.is_empty());
+    let machine = without(first.mem.kill(), &active_directory(&store));
+    let opened = open(&machine.disk, bare_options().read_only(true));
+    known_limit("crash-and-two-disks-stop-appends", opened.is_ok());
+    assert_eq!(opened.unwrap_err().path(), Some(active_directory(&store).as_path()));
+}
+
+#[test]
+fn a_store_without_its_queues_and_their_table_needs_all_disks() {
+    let (first, store) = running();
+    let dir = active_directory(&store);
+    let machine = without(first.mem.kill(), &dir);
+    machine.mem.lose(Path::new(QUEUE_FILES));
+    machine.mem.lose(&Path::new(ROOT).join(".spanlog/queues"));
+    let opened = open(&machine.disk, bare_options());
+    known_limit("crash-and-two-disks-stop-appends", opened.is_ok());
+    assert_eq!(opened.unwrap_err().path(), Some(dir.as_path()));
 }
 
 #[test]

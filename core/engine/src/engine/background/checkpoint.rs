@@ -154,17 +154,20 @@ impl<'a> Checkpointer<'a> {
         debug_assert!(position <= engine.log.flushed(), "a checkpoint covers only durable records");
         // An offset table without a last record matches no log that has any, so the next open
         // rebuilds the queues. See `Checkpoints::built_with_gaps`.
-        let needs_rebuild = occasion == Occasion::Rewriting
-            || lacks_starts
-            || checkpoints.built_with_gaps()
-            || engine.queues.has_lost_file();
+        let needs_rebuild =
+            lacks_starts || checkpoints.built_with_gaps() || engine.queues.has_lost_file();
+        let shortfall = match occasion {
+            // It stands for all queues. Their ends still serve an opening that lacks a directory.
+            Occasion::Rewriting => Some(Shortfall { last: shortfall.last, ..Shortfall::default() }),
+            _ => Some(shortfall).filter(|shortfall| !shortfall.is_empty()),
+        };
         let mut table = OffsetTable {
             position,
             start,
-            last: last.filter(|_| !needs_rebuild && shortfall.is_empty()),
+            last: last.filter(|_| !needs_rebuild && shortfall.is_none()),
             min_until: find_min_until(&engine.queues, &queues),
             origins: find_origins(&engine.queues, &queues),
-            shortfall: Some(shortfall).filter(|shortfall| !needs_rebuild && !shortfall.is_empty()),
+            shortfall: shortfall.filter(|_| !needs_rebuild),
             queues,
             times,
             backfill,

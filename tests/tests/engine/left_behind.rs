@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::embedding::Task;
+use spanlog::internal::Limits;
 use spanlog::internal::disk::{Access, Disk};
 use spanlog::repair::StoreCopy;
 use spanlog::{CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Store};
@@ -12,7 +13,7 @@ use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    QUEUES, ROOT, TOPIC, append, bare_options, options, survivors, try_append,
+    QUEUES, ROOT, TOPIC, append, bare_options, fixed_clock, options, survivors, try_append,
 };
 
 use crate::active_disk::{bring_back, check_sound, check_whole};
@@ -471,5 +472,34 @@ fn an_empty_mount_point_is_no_disk_without_the_file() {
         assert!(store.losses().unwrap()[0].is_offline, "{is_reopened}");
         bring_back(&machine, &store);
         check_whole(&machine.mem, &store, ALL);
+    }
+}
+
+/// The target of a backup stands for any log that copies another one. The large records are more
+/// than the target keeps in memory.
+#[test]
+fn a_copy_leaves_no_unflushed_record_on_a_dead_disk() {
+    for (body_bytes, step_bytes) in [(100, 500), (1 << 20, 2 << 20), (1 << 20, 9 << 20)] {
+        let limits = Limits { extra_write_bytes: 1 << 30, step_bytes, ..Limits::DEFAULT };
+        let machine = Machine::with_limits(limits);
+        let source = bare_options().segment_size(16 << 20);
+        let source = Store::open_on(machine.mem.clone(), fixed_clock(), "/source", source).unwrap();
+        for _ in 0..13 {
+            source.append(&Message::new("large", 0, &vec![1; body_bytes])).unwrap();
+        }
+        let most = source.watermarks().unwrap().appended.get() * 2 / 3;
+        let target = machine.open(options().segment_size(16 << 20));
+        let mut copy = StoreCopy::new(&source, &target).unwrap();
+        while target.watermarks().unwrap().appended.get() < most {
+            copy.step().unwrap();
+        }
+        evict(&machine, None);
+        machine.shut_down(Path::new("/d0"));
+        while copy.step().unwrap().is_some() {}
+        target.flush().unwrap();
+        bring_back(&machine, &target);
+        assert_eq!(target.losses().unwrap(), []);
+        let read = |store: &Store| store.read_log(Position::ZERO, usize::MAX).unwrap();
+        assert!(read(&target) == read(&source));
     }
 }

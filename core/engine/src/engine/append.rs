@@ -430,6 +430,7 @@ pub fn append_at(
         reserve_memory(&mut kept, records.len())?;
         kept.extend_from_slice(records);
     }
+    engine.log.raw().flush_before_copy(records.len() as u64)?;
     let mut appender = Appender::new(&engine.log, purpose)?;
     if !appender.has_room(records.len() as u64) {
         appender = limit_unindexed(engine, appender, purpose)?;

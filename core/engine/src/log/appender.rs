@@ -106,9 +106,19 @@ impl<'a> Appender<'a> {
         if will_flush || self.log.write_path() == WritePath::Staged {
             self.prepare_flush()?;
         }
-        self.tail.put(records, &self.log.gauge, self.log.directories.drives())?;
+        let is_fast = self.log.gauge.count_write(size) && !self.must_keep_records();
+        self.tail.put(records, is_fast, self.log.directories.drives())?;
         self.tail.end += size;
         Ok(())
+    }
+
+    /// Returns true if the pool has to write the records, so that they stay in memory until they
+    /// are durable. Those of another log cannot be left on a dead disk and become fillers.
+    #[inline]
+    fn must_keep_records(&self) -> bool {
+        let can_leave = |id| self.log.directories.drives().can_work_without(id);
+        !self.purpose.is_original()
+            && self.tail.open.as_ref().is_some_and(|(segment, _)| can_leave(segment.directory()))
     }
 
     /// Advances `appended` past the records that were written, and releases the lock.

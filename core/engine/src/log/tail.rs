@@ -14,7 +14,7 @@ use crate::log::stall::Stall;
 use crate::record::{PADDING_BYTES, padding};
 
 /// Copies are kept for this much of the log. The pages of a faster stream are mapped and recent.
-const UNFLUSHED_BYTES: u64 = 8 << 20;
+pub(super) const UNFLUSHED_BYTES: u64 = 8 << 20;
 
 /// How bytes reach the segment files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,13 +116,13 @@ impl Tail {
         }
     }
 
-    /// Writes `bytes` at the end of the log, without moving the end.
+    /// Writes `bytes` at the end of the log, without moving the end. Only those of a stream that
+    /// `is_fast` may be stored to the mapping.
     #[inline]
-    pub(super) fn put(&mut self, bytes: &[u8], gauge: &WriteGauge, drives: &Drives) -> Result<()> {
+    pub(super) fn put(&mut self, bytes: &[u8], is_fast: bool, drives: &Drives) -> Result<()> {
         if self.torn_len > 0 {
             self.erase_torn_write(drives)?;
         }
-        let is_fast = gauge.count_write(bytes.len() as u64);
         if let Err(error) = self.write(bytes, is_fast, drives) {
             self.torn_len = bytes.len();
             self.try_erase_torn_write(drives);
@@ -233,11 +233,12 @@ impl Tail {
         Ok(())
     }
 
-    /// Keeps the copy of the bytes that were just written.
+    /// Keeps the copy of the bytes that were just written, however long it is.
     fn keep_unflushed(&mut self, copy: Arc<Vec<u8>>) {
         let end = self.end + copy.len() as u64;
         self.unflushed.push_back((self.end, copy));
-        self.forget_unflushed(Position::new(end.get().saturating_sub(UNFLUSHED_BYTES)));
+        let start = Position::new(end.get().saturating_sub(UNFLUSHED_BYTES));
+        self.forget_unflushed(start.min(self.end));
     }
 
     /// Drops the copies of the writes before `end`.
@@ -306,7 +307,7 @@ impl Tail {
         assert!(self.end <= next, "the log ends in the open segment");
         if self.end < next {
             let left = u32::try_from(next - self.end).expect("a segment is shorter than 2 GiB");
-            let outcome = self.put(&padding(left), gauge, drives);
+            let outcome = self.put(&padding(left), gauge.count_write(PADDING_BYTES), drives);
             self.owes_padding |= self.stall.is_stalled();
             outcome?;
             segment.set_padding(Some(self.end));

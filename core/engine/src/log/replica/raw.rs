@@ -9,7 +9,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::commit_log::lock_between_appends;
 use crate::log::examine::Examiner;
 use crate::log::sectors::Sectors;
-use crate::log::tail::Tail;
+use crate::log::tail::{Tail, UNFLUSHED_BYTES};
 use crate::log::{
     Appender, Log, LogReader, LogState, Peers, Purpose, discard_mirrors, truncate_log,
 };
@@ -166,6 +166,20 @@ impl RawLog<'_> {
         self.log.start.publish(base);
         self.log.appended.publish(base);
         self.log.flushed.publish(base);
+        Ok(())
+    }
+
+    /// Flushes the log if the next `len` bytes of another one would push unflushed records out of
+    /// memory. Requires: the append lock is not held.
+    pub(crate) fn flush_before_copy(&self, len: u64) -> Result<()> {
+        let end = self.log.appended();
+        let drives = self.log.directories.drives();
+        if end.since(self.log.flushed()) + len > UNFLUSHED_BYTES
+            && drives.has_several()
+            && drives.has_separate_disk()
+        {
+            return self.log.flush_to(end);
+        }
         Ok(())
     }
 

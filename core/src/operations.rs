@@ -23,7 +23,7 @@ use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::read::Boundary;
 
 use crate::cursor::{
-    CursorOffsets, CursorOptions, CursorReport, JobCounts, JobReport, JobState, Seek,
+    CursorOffsets, CursorOptions, CursorQueue, CursorReport, JobCounts, JobReport, JobState, Seek,
 };
 use crate::delay::ParkedMessage;
 use crate::handle::Store;
@@ -190,6 +190,14 @@ table::operations! {
     /// `Corrupt` or `Io` if the journal cannot be read; `Closed` if the store was closed.
     #[bindings(rust_only)]
     fn cursor_names() -> Vec<(String, String)>;
+
+    /// Returns the progress of one cursor in each of its queues. Unlike [`Store::cursors`], this
+    /// reads no delayed message.
+    ///
+    /// # Errors
+    /// `Invalid` if the cursor does not exist, and those of [`Store::cursors`].
+    #[bindings(rust_only)]
+    fn cursor_queues(topic: &str, name: &str) -> Vec<CursorQueue>;
 
     /// Deletes a cursor that is not open, durably.
     ///

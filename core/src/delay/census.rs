@@ -7,7 +7,7 @@ use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
 
 use crate::delay::record::{destination, is_parked};
-use crate::delay::replay::{read_parked, read_undamaged};
+use crate::delay::replay::{check_no_takeover, read_parked, read_undamaged};
 use crate::delay::requests::append_cancellation;
 use crate::delay::set::{HALF, TIMER, queue_of};
 use crate::delay::state::{Destination, ParkingState};
@@ -116,6 +116,7 @@ impl ParkingState {
             if unread == 0 {
                 continue;
             }
+            check_no_takeover(engine)?;
             let mut found = BTreeMap::<Destination, u64>::new();
             let visited = read_undamaged(engine, block.0, &offsets_of(block, unread), |stored| {
                 if let Ok(view) = stored.decode()

@@ -288,7 +288,7 @@ impl ParkedSet {
 
 /// Fails with `NotLeader` if the node was elected, and its log is still fenced. Lifting the fence
 /// needs the lock of the parked messages, and discards what a replay has found.
-fn check_no_takeover(engine: &Engine) -> Result<()> {
+pub fn check_no_takeover(engine: &Engine) -> Result<()> {
     let log = engine.log();
     if log.acks().timeout().is_some() {
         log.status().check_not(LogState::Following)

@@ -776,6 +776,7 @@ fn cursors_are_copied_reset_and_deleted() {
     world.store.copy_cursor("orders", "billing", "audit").unwrap();
     let names = ["audit", "billing"].map(|name| ("orders".to_owned(), name.to_owned()));
     assert_eq!(world.store.cursor_names().unwrap(), names);
+    assert_eq!(world.store.cursor_queues("orders", "audit").unwrap()[0].acknowledged.get(), 4);
     let taken = world.store.copy_cursor("orders", "billing", "audit").unwrap_err();
     let missing = world.store.copy_cursor("orders", "missing", "other").unwrap_err();
     assert_eq!((taken.kind(), missing.kind()), (ErrorKind::Invalid, ErrorKind::Invalid));

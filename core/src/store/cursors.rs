@@ -1,9 +1,13 @@
 //! All cursors of a store: open, list, copy, reset and delete them.
 
+use std::collections::BTreeMap;
+
 use spanlog_engine::error::Result;
 use spanlog_engine::record::check_topic;
 
-use crate::cursor::{CursorOffsets, CursorOptions, CursorReport, Member, Origin, Seek, check_name};
+use crate::cursor::{
+    CursorOffsets, CursorOptions, CursorQueue, CursorReport, Member, Origin, Seek, check_name,
+};
 use crate::store::LocalStore;
 
 impl LocalStore {
@@ -25,6 +29,12 @@ impl LocalStore {
     pub(crate) fn cursor_names(&self) -> Result<Vec<(String, String)>> {
         self.engine.check_open()?;
         self.cursors.names()
+    }
+
+    pub(crate) fn cursor_queues(&self, topic: &str, name: &str) -> Result<Vec<CursorQueue>> {
+        self.engine.check_open()?;
+        let entry = self.cursors.get_current(topic, name)?;
+        Ok(entry.view(&self.engine).report(&BTreeMap::new())?.queues)
     }
 
     pub(crate) fn configure_cursor(

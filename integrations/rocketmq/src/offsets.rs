@@ -7,7 +7,7 @@ use std::time::Duration;
 use rocketmq_proxy::v2::Code;
 use spanlog::jobs::Seek;
 use spanlog::read::{Boundary, Bounds, ReadStatus};
-use spanlog::report::CursorReport;
+use spanlog::report::CursorQueue;
 use spanlog::{Batch, QueueOffset, ReadLimits};
 use tokio::time::Instant;
 
@@ -144,20 +144,14 @@ impl Broker {
         drop(subscription.committed.lock().await);
         let subscription = Arc::clone(subscription);
         let report = self.blocking(move |_| Ok(subscription.cursor.report()?)).await?;
-        Ok(first_unacknowledged(&report, queue))
+        Ok(first_unacknowledged(&report.queues, queue))
     }
 
     /// Like [`Broker::group_offset`] in a broker that does not lead, which may lack the last
-    /// commits. Returns `None` if its store has no cursor of the group.
-    pub fn copied_offset(
-        &self,
-        group: &str,
-        topic: &str,
-        queue: u32,
-    ) -> Reply<Option<QueueOffset>> {
-        let reports = self.store.cursors()?;
-        let report = reports.iter().find(|report| report.topic == topic && report.name == group);
-        Ok(report.map(|report| first_unacknowledged(report, queue)))
+    /// commits. Returns `None` if its store has no readable cursor of the group.
+    pub fn copied_offset(&self, group: &str, topic: &str, queue: u32) -> Option<QueueOffset> {
+        let queues = self.store.cursor_queues(topic, group).ok()?;
+        Some(first_unacknowledged(&queues, queue))
     }
 
     /// Moves a group to an offset of a queue.
@@ -190,7 +184,7 @@ pub fn read_limits(batch_size: u32) -> ReadLimits {
     ReadLimits::new().max_messages(batch_size.min(32) as usize).max_bytes(1 << 20)
 }
 
-fn first_unacknowledged(report: &CursorReport, queue: u32) -> QueueOffset {
-    let progress = report.queues.iter().find(|progress| progress.queue == queue);
+fn first_unacknowledged(queues: &[CursorQueue], queue: u32) -> QueueOffset {
+    let progress = queues.iter().find(|progress| progress.queue == queue);
     progress.map_or(QueueOffset::ZERO, |found| found.acknowledged.max(found.bounds.min))
 }

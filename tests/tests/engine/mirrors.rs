@@ -13,7 +13,7 @@ use spanlog::repair::{RepairAction, RepairPlan, Verification};
 use spanlog::report::Protection;
 use spanlog::{Durability, ErrorKind, Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
-use spanlog_tests::known_faults::known_limit;
+use spanlog_tests::known_faults::{known_fault, known_limit};
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, check, files, fixed_clock, open, options, survivors,

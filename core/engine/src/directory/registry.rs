@@ -81,10 +81,11 @@ impl Registry {
         ranges.any(|range| range.start < end && base.get() < range.end)
     }
 
-    /// Returns true if that holds for all segments from `start` to `end`.
+    /// Returns true if all segments from `start` to `end` were given up as a whole.
     pub(crate) fn are_given_up(&self, start: Position, end: Position) -> bool {
         let mut bases = (start.get()..end.get()).step_by(self.segment_len as usize);
-        bases.all(|base| self.is_given_up(Position::new(base)))
+        let lists = [&self.lost, &self.doubtful, &self.unsealed];
+        bases.all(|base| lists.iter().any(|list| is_lost(list, &(base..base + self.segment_len))))
     }
 
     /// Returns the end of the torn range that contains `position`, if there is one.

@@ -161,7 +161,7 @@ impl Classic {
         let queue = request.parse("queueId")?;
         authorize_group(&group)?;
         self.use_topic(&topic, SUB).await?;
-        self.broker.blocking(move |broker| broker.copied_offset(&group, &topic, queue)).await
+        self.broker.blocking(move |broker| Ok(broker.copied_offset(&group, &topic, queue))).await
     }
 
     /// Locks or unlocks queues for an ordered consumer.

@@ -7,14 +7,15 @@ use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
 
 use crate::delay::record::{destination, is_parked};
-use crate::delay::replay::{check_no_takeover, read_parked, read_undamaged};
+use crate::delay::replay::{RECORDS_PER_CHECK, check_no_takeover, read_parked, read_undamaged};
 use crate::delay::requests::append_cancellation;
 use crate::delay::set::{HALF, TIMER, queue_of};
 use crate::delay::state::{Destination, ParkingState};
 
 impl ParkingState {
     /// Returns the number of delayed messages by topic and queue. Omits those that cannot be read,
-    /// because monitoring has to work while a disk is offline.
+    /// because monitoring has to work while a disk is offline. A node that is taking over reads
+    /// only a few in each call.
     ///
     /// # Errors
     /// `Offline` until the backfill has indexed them.
@@ -110,13 +111,18 @@ impl ParkingState {
             !blocks.is_empty()
         });
         destinations.read.retain(|block, _| set.bits(*block) != 0);
+        let mut unchecked = 0;
         for block in set.blocks(0..=last_lane) {
             let read = destinations.read.entry(block).or_default();
             let unread = set.bits(block) & !*read;
             if unread == 0 {
                 continue;
             }
-            check_no_takeover(engine)?;
+            if unchecked >= RECORDS_PER_CHECK {
+                check_no_takeover(engine)?;
+                unchecked = 0;
+            }
+            unchecked += unread.count_ones() as usize;
             let mut found = BTreeMap::<Destination, u64>::new();
             let visited = read_undamaged(engine, block.0, &offsets_of(block, unread), |stored| {
                 if let Ok(view) = stored.decode()

@@ -21,8 +21,8 @@ use spanlog_engine::record::MessageView;
 use crate::delay::record::{END_TOPIC, canceled_id, ends, is_parked, may_end};
 use crate::delay::set::{HALF, ParkedSet, lane_of, queue_of};
 
-/// A replay reads this many parked records between two calls of [`check_no_takeover`].
-const RECORDS_PER_CHECK: usize = 256;
+/// The number of parked records that are read between two calls of [`check_no_takeover`].
+pub const RECORDS_PER_CHECK: usize = 256;
 
 /// Returns the lanes that exist, with their queues.
 pub fn lanes(engine: &Engine) -> impl Iterator<Item = (u64, QueueRef<'_>)> {

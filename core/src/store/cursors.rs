@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use spanlog_engine::engine::backfill::with_backfill;
 use spanlog_engine::error::Result;
 use spanlog_engine::record::check_topic;
 
@@ -34,7 +35,8 @@ impl LocalStore {
     pub(crate) fn cursor_queues(&self, topic: &str, name: &str) -> Result<Vec<CursorQueue>> {
         self.engine.check_open()?;
         let entry = self.cursors.get_current(topic, name)?;
-        Ok(entry.view(&self.engine).report(&BTreeMap::new())?.queues)
+        let report = || entry.view(&self.engine).report(&BTreeMap::new());
+        Ok(with_backfill(&self.engine, report)?.queues)
     }
 
     pub(crate) fn configure_cursor(

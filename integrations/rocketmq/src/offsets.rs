@@ -143,8 +143,12 @@ impl Broker {
         // A consumer that has just given up the queue may have sent its commit.
         drop(subscription.committed.lock().await);
         let subscription = Arc::clone(subscription);
-        let report = self.blocking(move |_| Ok(subscription.cursor.report()?)).await?;
-        Ok(first_unacknowledged(&report.queues, queue))
+        // The whole report would wait for the delayed messages, which a new leader has to read.
+        let read = move |broker: &Self| {
+            let cursor = &subscription.cursor;
+            Ok(broker.store.cursor_queues(cursor.topic(), cursor.name())?)
+        };
+        Ok(first_unacknowledged(&self.blocking(read).await?, queue))
     }
 
     /// Like [`Broker::group_offset`] in a broker that does not lead, which may lack the last

@@ -192,7 +192,7 @@ table::operations! {
     fn cursor_names() -> Vec<(String, String)>;
 
     /// Returns the progress of one cursor in each of its queues. Unlike [`Store::cursors`], this
-    /// reads no delayed message.
+    /// reads no delayed message and no dead letter.
     ///
     /// # Errors
     /// `Invalid` if the cursor does not exist, and those of [`Store::cursors`].

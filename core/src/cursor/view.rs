@@ -125,14 +125,10 @@ impl CursorView<'_> {
     pub fn report(&self, delayed: &DelayedCounts) -> Result<CursorReport> {
         self.engine.index_if_possible();
         let mut tally = self.tally.lock();
-        tally.validate(self.engine);
-        let mut report = self.empty_report();
+        let mut report = self.report_queues(&mut tally)?;
         let delayed = delayed.get(self.topic).into_iter().flatten();
         let covered = delayed.filter(|(queue, _)| self.covers(**queue));
-        report.counts.delayed = covered.map(|(_, count)| count).sum();
-        for id in self.queue_ids() {
-            self.add_queue(&mut report, id, &mut tally)?;
-        }
+        report.counts.delayed += covered.map(|(_, count)| count).sum::<u64>();
         // Monitoring has to work while a disk is offline.
         match self.update_letters(&mut tally) {
             Err(error) if error.awaits_backfill() => return Err(error),
@@ -140,6 +136,22 @@ impl CursorView<'_> {
             Ok(()) => {}
         }
         report.counts.dead += tally.letters.offsets.len() as u64;
+        Ok(report)
+    }
+
+    /// Returns the progress in each queue.
+    pub fn queues(&self) -> Result<Vec<CursorQueue>> {
+        self.engine.index_if_possible();
+        Ok(self.report_queues(&mut self.tally.lock())?.queues)
+    }
+
+    /// Returns a report without the parked messages and the dead letters.
+    fn report_queues(&self, tally: &mut Tally) -> Result<CursorReport> {
+        tally.validate(self.engine);
+        let mut report = self.empty_report();
+        for id in self.queue_ids() {
+            self.add_queue(&mut report, id, tally)?;
+        }
         Ok(report)
     }
 

@@ -1,8 +1,5 @@
 //! All cursors of a store: open, list, copy, reset and delete them.
 
-use std::collections::BTreeMap;
-
-use spanlog_engine::engine::backfill::with_backfill;
 use spanlog_engine::error::Result;
 use spanlog_engine::record::check_topic;
 
@@ -34,9 +31,7 @@ impl LocalStore {
 
     pub(crate) fn cursor_queues(&self, topic: &str, name: &str) -> Result<Vec<CursorQueue>> {
         self.engine.check_open()?;
-        let entry = self.cursors.get_current(topic, name)?;
-        let report = || entry.view(&self.engine).report(&BTreeMap::new());
-        Ok(with_backfill(&self.engine, report)?.queues)
+        self.cursors.get_current(topic, name)?.view(&self.engine).queues()
     }
 
     pub(crate) fn configure_cursor(

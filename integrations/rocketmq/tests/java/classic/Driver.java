@@ -57,6 +57,11 @@ public final class Driver {
     }
 
     private static final int TIMEOUT_MS = 120_000;
+    /**
+     * Java 4 waits this long for a route if its name server closes the connection instead, and asks
+     * for no other meanwhile. The default is 3 s. A stopped leader forwards for only 35 s.
+     */
+    private static final int ROUTE_TIMEOUT_MS = 20_000;
     private static final int GET_BROKER_CLUSTER_INFO = 106;
     private static final List<Object> OBJECTS = new ArrayList<>();
     private static boolean hasSent;
@@ -120,7 +125,7 @@ public final class Driver {
         client.setNamesrvAddr(request.address);
         client.setInstanceName(UUID.randomUUID().toString());
         client.setUseTLS(request.tls);
-        client.setMqClientApiTimeout(TIMEOUT_MS);
+        client.setMqClientApiTimeout(ROUTE_TIMEOUT_MS);
         client.setPollNameServerInterval(1000);
         client.setHeartbeatBrokerInterval(1000);
         client.setPersistConsumerOffsetInterval(500);

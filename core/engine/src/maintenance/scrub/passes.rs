@@ -155,6 +155,8 @@ impl Work {
         }
         let is_replaced = self.is_replaced(engine, now_ms);
         if is_replaced && !self.lanes.is_reading() {
+            // A repair that had to wait for a disk is due in each step.
+            repair_keys(engine);
             self.begin(engine, now_ms);
             return now_ms;
         }

@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 61] = [
+const MENDED_SEEDS: [u64; 62] = [
     320,
     547,
     549,
@@ -57,6 +57,7 @@ const MENDED_SEEDS: [u64; 61] = [
     374_127_483_041,
     374_127_483_676,
     374_127_484_564,
+    569_719_391_059,
     597_471_072_448,
     617_222_467_400,
     617_222_467_793,

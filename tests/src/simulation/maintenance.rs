@@ -312,10 +312,8 @@ fn read_start(world: &World) -> Checked<Position> {
 /// Copies the store in a process that reads it. `other` runs in between. Now and then, the power of
 /// the backup fails during a first attempt.
 fn update_backup(world: &mut World, other: Option<Other<'_>>) -> Checked {
-    // Without one of the disks or sectors, the copy ends where the mirrors do.
-    let reads_mirror =
-        world.conditions.bad_sector.is_some() && world.options.redundancy != Redundancy::None;
-    if (world.may_drop_unflushed() || reads_mirror) && !world.is_overlapping {
+    // Without one of the disks, the copy ends where the mirrors do.
+    if world.may_drop_unflushed() && !world.is_overlapping {
         world.owner().flush()?;
     }
     let mut backup = world.backup.take().unwrap_or_else(|| Backup::new(world));

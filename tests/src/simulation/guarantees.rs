@@ -256,13 +256,7 @@ impl World {
         let spent = open().filter(|job| job.attempts >= attempts).count() as u64;
         let least = open().count() as u64 - spent.min(unwritten) + moved;
         let most = jobs().filter(|job| job.ack < Ack::Saved).count();
-        // A copy that was passed is unfinished, although `moved` has only those that are listed.
-        let is_passed_copy = |sent: &&Sent| {
-            let is_copy = sent.is_moved && sent.place(model.start).is_none();
-            is_copy && sent.may_be_passed && sent.ack < Ack::Saved
-        };
-        let passed = model.messages.iter().filter(is_passed_copy).count();
-        let most = (most + passed + view.redriven.len()) as u64 + moved;
+        let most = (most + view.redriven.len()) as u64 + moved;
         let lag = cursor.lag.messages;
         let is_right = (least..=most).contains(&lag);
         ensure!(Jobs, is_right, "expected {least} to {most} unfinished jobs: {cursor:?}");

@@ -55,8 +55,10 @@ fn is_open(world: &World, job: &Sent) -> bool {
 /// of its jobs of which only copies are left.
 pub fn check_moved(world: &mut World, cursor: &CursorReport) -> Checked<u64> {
     let has_gap = cursor.queues.iter().any(|queue| queue.acknowledged < queue.bounds.min);
+    // `acknowledged` passes a job that is damaged.
+    let has_passed = world.model.messages.iter().any(|sent| sent.is_moved && sent.may_be_passed);
     let mut moved = Vec::new();
-    if has_gap || world.model.is_copy || world.model.has_lost_records {
+    if has_gap || has_passed || world.model.is_copy || world.model.has_lost_records {
         let reader = open_reader(world)?;
         for job in unfinished(&reader)? {
             let offset = job.queue_offset.expect("these jobs were in a queue");

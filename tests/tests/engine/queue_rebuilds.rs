@@ -6,14 +6,14 @@ use std::sync::Arc;
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
-use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog::{ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Conditions, Failure, Operation};
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
     QUEUES, ROOT, TOPIC, append, bare_options, check, files, open, options, survivors,
 };
 
-use crate::active_disk::check_sound;
+use crate::active_disk::{bring_back, check_sound, check_whole};
 
 fn queue_dir(topic: &str) -> PathBuf {
     Path::new(ROOT).join("consumequeue").join(topic)
@@ -89,6 +89,54 @@ fn an_opening_reads_the_log_from_the_first_entry_that_could_not_be_written() {
     assert_eq!(count(&store, "small"), 1);
     store.close().unwrap();
     check_sound(&disk);
+}
+
+/// Returns a closed store with `count` unwritten entries, and the directory of the segment that
+/// is `places` before the last one. No opening can afford to index older messages.
+fn closed_with_unwritten_entries(count: u32, places: usize) -> (Machine, PathBuf) {
+    let machine = Machine::with_limits(Limits { replay_bytes: 4095, ..Limits::DEFAULT });
+    let store = machine.open(options());
+    append(&store, 0..600);
+    store.close().unwrap();
+    let store = machine.open(options());
+    let over_quota = vec![queue_dir(TOPIC)];
+    machine.disk.set_conditions(Conditions { over_quota, ..Conditions::default() });
+    append(&store, 600..600 + count);
+    let segments = store.segments().unwrap();
+    store.close().unwrap();
+    machine.end_faults();
+    let directory = segments[segments.len() - 1 - places].path.parent().unwrap().to_owned();
+    (machine, directory)
+}
+
+#[test]
+fn unwritten_entries_cost_no_queue_its_files_if_only_earlier_records_are_offline() {
+    let (machine, directory) = closed_with_unwritten_entries(6, 2);
+    machine.set_unmounted(Some(&directory));
+    let writer = machine.open(options());
+    assert!(!writer.recovery().offline.is_empty());
+    assert_eq!(writer.inspect().unwrap().backfill_bytes, 0);
+    let reader = machine.open(options().read_only(true));
+    let found = survivors(&reader);
+    assert!(found.errors.iter().all(|error| error.kind() == ErrorKind::Offline));
+    assert!(found.numbers.ends_with(&[600, 601, 602, 603, 604, 605]));
+    assert_eq!(found.numbers, survivors(&writer).numbers);
+    // This one has all directories.
+    check(&open(&machine.mem, options().read_only(true)).unwrap(), 0..606);
+    append(&writer, 606..609);
+    bring_back(&machine, &writer);
+    check_whole(&machine.mem, &writer, 609);
+}
+
+#[test]
+fn unwritten_entries_whose_records_are_offline_return_with_their_disk() {
+    let (machine, directory) = closed_with_unwritten_entries(100, 1);
+    machine.set_unmounted(Some(&directory));
+    let store = machine.open(options());
+    assert!(store.inspect().unwrap().backfill_bytes > 0);
+    append(&store, 700..703);
+    bring_back(&machine, &store);
+    check_whole(&machine.mem, &store, 703);
 }
 
 #[test]

@@ -345,9 +345,12 @@ fn restore_from_table(survey: &mut Survey) -> Result<bool> {
         Ok(false) | Err(_) => return Ok(false),
     }
     if let Some(shortfall) = &table.shortfall {
-        // A log with gaps may not have the records of the unwritten entries.
-        if shortfall.unreadable.is_empty() && !shortfall.unwritten.is_empty() && !survey.partial {
-            return restore_unwritten(survey, table, shortfall);
+        if shortfall.unreadable.is_empty() && !shortfall.unwritten.is_empty() {
+            let is_restored = restore_unwritten(survey, table, shortfall)?;
+            // A log with gaps cannot be read as a whole instead.
+            if is_restored || !survey.partial {
+                return Ok(is_restored);
+            }
         }
         return restore_without_bad_queues(survey);
     }

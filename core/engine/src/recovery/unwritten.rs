@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::bridge::Bridge;
 use super::survey::{Survey, scan_from};
 use crate::base::offsets::Position;
 use crate::error::Result;
@@ -15,18 +16,37 @@ type Entries<'a> = BTreeMap<(&'a str, u32), Vec<(u64, IndexEntry)>>;
 
 /// Returns the position of the first record whose entry is in no file, or else that of the table.
 pub(super) fn first_unwritten(survey: &Survey, table: &OffsetTable) -> Position {
-    let queues = table.shortfall.iter().flat_map(|shortfall| shortfall.unwritten.values());
-    let first = queues.filter_map(|first| first.position).min();
-    first.map_or(table.position, |first| first.max(survey.first_base()).min(table.position))
+    first_unwritten_from(survey.first_base(), table)
 }
 
-/// Restores the queues from a `table` that fits the log. Returns false if they have to be rebuilt
-/// from the whole log. Requires: no directory is missing.
+/// Likewise, in a log that begins at `start`.
+fn first_unwritten_from(start: Position, table: &OffsetTable) -> Position {
+    let queues = table.shortfall.iter().flat_map(|shortfall| shortfall.unwritten.values());
+    let first = queues.filter_map(|first| first.position).min();
+    first.map_or(table.position, |first| first.max(start).min(table.position))
+}
+
+/// Returns true if the record of an unwritten entry, or a later one, may be offline.
+fn may_lack_records(survey: &Survey, table: &OffsetTable) -> Result<bool> {
+    let from = first_unwritten_from(survey.start(table.position), table);
+    if !survey.snapshot.gaps_in(from..table.position.max(survey.flushed())).is_empty() {
+        return Ok(true);
+    }
+    // A bridge needs the ends of all queues, even of those that have neither files nor records.
+    let bridge = Bridge::plan(survey, Some(table.position))?;
+    Ok(bridge.is_some_and(|bridge| bridge.last_position().is_some()))
+}
+
+/// Restores the queues from a `table` that fits the log. Returns false if the log or their files
+/// lack what that needs. No queue is open then.
 pub(super) fn restore_unwritten(
     survey: &Survey,
     table: &OffsetTable,
     shortfall: &Shortfall,
 ) -> Result<bool> {
+    if survey.partial && may_lack_records(survey, table)? {
+        return Ok(false);
+    }
     let Some(found) = read_entries(survey, table, shortfall) else { return Ok(false) };
     let start = survey.first_base();
     let mut in_files = table.queues.clone();

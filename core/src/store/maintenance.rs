@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use spanlog_engine::directory::BoundedRoot;
 use spanlog_engine::directory::retention::CleanPlan;
-use spanlog_engine::engine::backfill::finish_backfill;
+use spanlog_engine::engine::bridges::index_older_messages;
 use spanlog_engine::engine::damage::{load_damage, review_damage};
 use spanlog_engine::error::Result;
 use spanlog_engine::maintenance::cleaner::DeletedSegment;
@@ -39,7 +39,7 @@ impl LocalStore {
         let log = self.engine.log();
         self.engine.flush_and_index_to(log.acknowledged_end())?;
         self.engine.write_few_entries();
-        finish_backfill(&self.engine)
+        index_older_messages(&self.engine)
     }
 
     pub(crate) fn wait_keys_indexed(&self) -> Result<()> {

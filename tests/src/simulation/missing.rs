@@ -100,10 +100,6 @@ pub fn check_missing_disk(world: &World, has_lost_power: bool) -> Checked {
         FailingDisk.require("open with the disk again", world.open_on(&disk, options.clone()))?;
     ensure!(Survival, store.watermarks()?.appended == end, "the returned disk has moved the end");
     FailingDisk.require("index with the disk again", store.wait_indexed())?;
-    // A bridge is closed only after the ranges that a backfill has skipped before it.
-    if has_lost_queues {
-        store.run(Task::Probe)?;
-    }
     let found = FailingDisk.require("read with the disk again", messages(&store))?;
     for (name, position) in &replaced {
         ensure!(FailingDisk, found.get(name) != Some(position), "{name:?} has ended twice");

@@ -151,6 +151,44 @@ fn jobs_that_a_backfill_has_skipped_are_delivered_when_their_disk_is_back() {
     }
 }
 
+/// Continues without the queues and the active directory, and reopens the store with that.
+fn reopened_after_backfill(limits: Limits, is_read_only: bool) -> (Machine, Store) {
+    let (first, store) = running_on(Machine::with_limits(limits));
+    store.wait_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    // The last segment gets records on both sides of the checkpoint.
+    append(&store, OLD..OLD + 1);
+    let dir = active_directory(&store);
+    let machine = without(first.mem.kill(), &dir);
+    machine.mem.lose(Path::new(QUEUE_FILES));
+    let store = machine.open(bare_options());
+    store.wait_indexed().unwrap();
+    append(&store, OLD + 1..ALL);
+    store.close().unwrap();
+    machine.end_faults();
+    machine.mem.set_read_only(&dir, is_read_only);
+    let store = machine.open(bare_options());
+    (machine, store)
+}
+
+#[test]
+fn an_opening_indexes_what_a_backfill_has_skipped_on_a_read_only_disk() {
+    let (_machine, store) = reopened_after_backfill(Limits::DEFAULT, true);
+    // Unlike `check`, this does not wait for the index.
+    let count: usize = (0..QUEUES).map(|queue| numbers(&store, queue).unwrap().len()).sum();
+    assert_eq!(count, ALL as usize);
+}
+
+#[test]
+fn waiting_for_the_index_closes_a_bridge_after_a_skipped_range() {
+    for is_read_only in [false, true] {
+        // An opening cannot afford to index anything.
+        let limits = Limits { replay_bytes: 1, ..Limits::DEFAULT };
+        let (_machine, store) = reopened_after_backfill(limits, is_read_only);
+        check(&store, 0..ALL);
+    }
+}
+
 #[test]
 fn messages_that_a_backfill_has_skipped_can_be_abandoned_and_restored() {
     let (first, store) = running();

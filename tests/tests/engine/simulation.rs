@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 63] = [
+const MENDED_SEEDS: [u64; 65] = [
     320,
     547,
     549,
@@ -78,6 +78,8 @@ const MENDED_SEEDS: [u64; 63] = [
     916_417_922_809,
     916_417_923_652,
     916_417_923_873,
+    952_782_466_029,
+    952_782_466_523,
     952_782_466_656,
     1_093_064_394_280,
     1_093_064_394_496,

@@ -9,7 +9,7 @@ use std::slice;
 use std::sync::Arc;
 
 use super::Engine;
-use super::backfill::readable_skipped;
+use super::backfill::{finish_backfill, readable_skipped};
 use super::background::Checkpointer;
 use super::losses::{LossList, announce_return, offline_gaps};
 use crate::base::offsets::Position;
@@ -154,6 +154,16 @@ fn seal_file(
         }
         Ok(outcome)
     })
+}
+
+/// Like [`finish_backfill`], and then closes the bridges that have waited for its skipped ranges.
+pub fn index_older_messages(engine: &Engine) -> Result<()> {
+    let has_skipped = !readable_skipped(engine).is_empty();
+    finish_backfill(engine)?;
+    if has_skipped {
+        try_close_bridges(engine);
+    }
+    Ok(())
 }
 
 /// Like [`close_bridges`], unless the directories are being changed. Only logs an error.

@@ -920,6 +920,8 @@ fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> R
     give_up_torn(engine);
     if can_afford_skipped(engine) {
         load_damage(engine);
+        // A skipped range on a read-only disk may be offline until this has sealed its copy.
+        try_close_bridges(engine);
         try_index_skipped(engine);
     }
     try_close_bridges(engine);

@@ -8,8 +8,9 @@ use std::time::Duration;
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
-use spanlog::{CursorOptions, Message, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::{FaultDisk, Operation};
+use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Store};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
+use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::simulation::verify;
 use spanlog_tests::sleeping::spawn_sleeping;
 use spanlog_tests::small_store::{
@@ -199,4 +200,20 @@ fn a_reader_does_not_read_the_log_for_a_queue_that_has_lost_its_files() {
     store.trim(end + 4096).unwrap();
     assert!(store.segments().unwrap().len() > 40);
     assert!(count_mappings() < 20);
+}
+
+#[test]
+fn a_queue_that_has_lost_its_files_is_readable_without_room_for_new_ones() {
+    let (mem, disk) = on(closed_store());
+    mem.lose(&queue_dir("recent"));
+    let over_quota = vec![Path::new(ROOT).join("consumequeue")];
+    disk.set_conditions(Conditions { over_quota, ..Conditions::default() });
+    let store = open(&disk, options()).unwrap();
+    store.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::new()).unwrap();
+    let outcome = store.read("recent", 0, QueueOffset::ZERO, ReadLimits::new()).map(drop);
+    disk.set_conditions(Conditions::default());
+    check_recent(&store);
+    assert_complete(&store, &disk, COUNT);
+    known_fault("backfill-needs-room", outcome.is_ok());
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Full);
 }

@@ -9,7 +9,7 @@ use spanlog_engine::base::crc::crc;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::registry_path;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::files::segment::is_filler;
+use spanlog_engine::files::segment::{is_filler, is_mirror};
 use spanlog_engine::log::{Ancestry, Descent, LogState};
 
 use crate::backup::parts::{Part, read_part};
@@ -74,7 +74,7 @@ pub fn check_continues(source: &LocalStore, next: &Ancestry, target: &LocalStore
     let end = target.engine.log().appended();
     let log = source.engine.log();
     if log.appended() < end {
-        log.status().check_not(LogState::EndMissing)?;
+        check_knows_end(source)?;
     }
     let is_older_copy =
         next.descent == Descent::Restored && next.end == end && next.time_ms < known.time_ms;
@@ -103,6 +103,19 @@ pub fn check_continues(source: &LocalStore, next: &Ancestry, target: &LocalStore
     let text = "the target is a backup of another store, or the source has returned to an earlier \
                 state since";
     Err(refusal(text).with_advice("copy to an empty directory"))
+}
+
+/// Fails with `Offline` if the source may have records after the end of its log.
+fn check_knows_end(source: &LocalStore) -> Result<()> {
+    let log = source.engine.log();
+    log.status().check_not(LogState::EndMissing)?;
+    // An earlier copy may have flushed records itself, which no mirror has yet.
+    if log.snapshot().last().is_some_and(|last| is_mirror(last)) {
+        let text = "the last segment cannot be read, and its mirror ends before the backup";
+        let error = Error::new(ErrorKind::Offline, text);
+        return Err(error.with_advice("repeat the copy once the store has flushed"));
+    }
+    Ok(())
 }
 
 /// Returns whether the source has the last record of the target, if both can tell.

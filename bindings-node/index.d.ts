@@ -1046,7 +1046,7 @@ export class Store {
    * continue.
    * @throws `SPANLOG_LOCKED` if the backup is open for writing.
    * @throws `SPANLOG_CORRUPT` or `SPANLOG_OFFLINE` if some records cannot be read. The backup has
-   * all others.
+   * all others, unless the end of the log is offline and the call could not begin.
    * @throws `SPANLOG_GONE` if retention is faster than the copy, or has overtaken a read-only store
    * that cannot read the offset table. Call again.
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if a file cannot be read or written.

@@ -593,7 +593,8 @@ impl Store {
     /// Raises:
     ///     InvalidError: `path` has another store, or a backup that this store does not continue.
     ///     LockedError: The backup is open for writing.
-    ///     CorruptError, OfflineError: Some records cannot be read. The backup has all others.
+    ///     CorruptError, OfflineError: Some records cannot be read. The backup has all others,
+    ///         unless the end of the log is offline and the call could not begin.
     ///     GoneError: Retention is faster than the copy, or has overtaken a read-only store that
     ///         cannot read the offset table. Call again.
     ///     StorageError, FullError: A file cannot be read or written.

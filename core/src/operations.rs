@@ -639,7 +639,8 @@ table::operations! {
     /// # Errors
     /// - `Invalid`: `path` has another store, or a backup that this store does not continue.
     /// - `Locked`: the backup is open for writing.
-    /// - `Corrupt`, `Offline`: some records cannot be read. The backup has all others.
+    /// - `Corrupt`, `Offline`: some records cannot be read. The backup has all others, unless the
+    ///   end of the log is offline and the call could not begin.
     /// - `Gone`: retention is faster than the copy, or has overtaken a read-only store that cannot
     ///   read the offset table. Call again.
     /// - `Io`, `Full`: a file cannot be read or written.

@@ -525,7 +525,7 @@ pub extern "C" fn spanlog_store_remove_and_restore(
 ///   continue.
 /// - SPANLOG_STATUS_LOCKED: the backup is open for writing.
 /// - SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_OFFLINE: some records cannot be read. The backup has
-///   all others.
+///   all others, unless the end of the log is offline and the call could not begin.
 /// - SPANLOG_STATUS_GONE: retention is faster than the copy, or has overtaken a read-only store
 ///   that cannot read the offset table. Call again.
 /// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: a file cannot be read or written.

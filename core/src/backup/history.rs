@@ -113,7 +113,9 @@ fn check_knows_end(source: &LocalStore) -> Result<()> {
     if log.snapshot().last().is_some_and(|last| is_mirror(last)) {
         let text = "the last segment cannot be read, and its mirror ends before the backup";
         let error = Error::new(ErrorKind::Offline, text);
-        return Err(error.with_advice("repeat the copy once the store has flushed"));
+        return Err(
+            error.with_advice("bring its disk back, or wait until a running writer flushes")
+        );
     }
     Ok(())
 }

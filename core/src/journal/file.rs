@@ -18,17 +18,21 @@ use spanlog_engine::disk::{
 };
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::files::{JOURNAL_SUCCESSOR, discard};
+use spanlog_engine::log::as_precaution;
 
 use crate::journal::content::{Content, ENDLESS, Loaded};
 use crate::journal::format::{Change, MAX_HALF_BYTES, Moment, header, put_change, put_frame};
 use crate::journal::image::Image;
-use crate::journal::reading::{digest, older_digest};
+use crate::journal::reading::{digest, older_half};
 use crate::journal::remains::Remains;
 use crate::journal::seal::{SEAL_BYTES, Seal, parity};
 use crate::journal::short::Previous;
 use crate::journal::sizing::Sizing;
 use crate::journal::source::Source;
 use crate::journal::successor::Successor;
+
+/// The most bytes that [`JournalFile::rewrite_loaded`] has in memory.
+const REWRITE_BYTES: u64 = 64 << 10;
 
 /// Makes the log durable up to a position, as far as that is possible.
 pub(super) type FlushLog<'a> = &'a dyn Fn(Position);
@@ -69,6 +73,8 @@ pub(super) struct JournalFile {
     pub is_damaged: bool,
     /// It had a flipped bit when it was opened. A second one in that half would lose changes.
     pub was_corrected: bool,
+    /// The parts that the opening relies on: the frames of the map, and its twin if it is compact.
+    loaded: Vec<Range<u64>>,
     /// The CRC of its header, which the checksum of each frame covers.
     header_crc: u32,
     /// The moment of the first frame of the current half.
@@ -125,6 +131,7 @@ impl JournalFile {
             confirmed: 0,
             is_damaged: false,
             was_corrected: false,
+            loaded: Vec::new(),
             header_crc: 0,
             first: Moment::default(),
             next: 0,
@@ -140,8 +147,8 @@ impl JournalFile {
         let Some(mut source) = source else {
             return Ok((this, Content::default(), None));
         };
-        let older = older_digest(&mut source, this.limits).map_err(|error| error.at(path))?;
-        let Loaded { content, start, first, number, is_ahead, corrupt_at, remains, .. } =
+        let older = older_half(&mut source, this.limits).map_err(|error| error.at(path))?;
+        let Loaded { content, start, first, number, end: used_end, is_ahead, corrupt_at, remains } =
             Content::load(&mut source, end).map_err(|error| error.at(path))?;
         // After a power failure, there may be valid frames after the end of this half, and after a
         // lost start of the other one. They must not become valid again. Therefore the next change
@@ -159,11 +166,25 @@ impl JournalFile {
         this.next = content.moment.next;
         this.written = 1;
         this.begun = 1;
-        this.is_compact = older.is_some_and(|older| older == digest(content.values()));
+        let twin = older.filter(|(older, _)| *older == digest(content.values()));
+        this.is_compact = twin.is_some();
+        this.loaded.push(start..used_end);
+        this.loaded.extend(twin.map(|(_, part)| part));
         this.is_stale = is_ahead;
         this.was_corrected = source.has_corrections();
         this.file = Some(open_or_take_over(disk.as_ref(), path)?);
         Ok((this, content, remains))
+    }
+
+    /// Writes the loaded bytes again, so that the next flush saves them. A failed flush of an
+    /// earlier process may have left them only in the page cache, where they look clean.
+    pub fn rewrite_loaded(&mut self) {
+        let Some(file) = &self.file else { return };
+        let rewritten = self.loaded.iter().try_for_each(|part| rewrite(file.as_ref(), part));
+        if let Err(error) = as_precaution(rewritten) {
+            log::debug!("cannot write the journal again: {error}");
+            self.is_damaged = true;
+        }
     }
 
     /// Lets calls fail instead of waiting for a frozen disk, if the store has another one.
@@ -671,6 +692,17 @@ impl JournalFile {
 /// passes for a seal.
 fn first_number() -> i64 {
     (random_number() >> 3) as i64 + 2
+}
+
+/// Overwrites a part of the file with its own bytes.
+fn rewrite(file: &dyn File, part: &Range<u64>) -> Result<()> {
+    let mut bytes = Vec::new();
+    for at in part.clone().step_by(REWRITE_BYTES as usize) {
+        bytes.resize(REWRITE_BYTES.min(part.end - at) as usize, 0);
+        file.read_at(at, &mut bytes)?;
+        file.write_at(at, &bytes)?;
+    }
+    Ok(())
 }
 
 fn half_of(file: &dyn File) -> usize {

@@ -125,6 +125,9 @@ impl Journal {
         let engine = &self.engine;
         let is_ahead = state.file().is_stale();
         let has_passed = state.pass_offline(engine)? || state.incoming.is_before_bridge(engine)?;
+        if !self.was_closed {
+            state.file().rewrite_loaded();
+        }
         if state.file().is_damaged || state.file().was_corrected {
             state.file().set_stale();
         }

@@ -1,5 +1,6 @@
 //! Reading the file of a journal, which another process may have open.
 
+use std::ops::Range;
 use std::path::Path;
 
 use spanlog_engine::base::bytes::read_i64;
@@ -181,16 +182,19 @@ fn is_closed(source: &mut Source<'_>, halves: &[Half], limits: Limits) -> Result
         && source.later_frame(&current.area, current.first.end)?.is_none())
 }
 
-/// Returns the [`digest`] of the older half of a file that was closed. It differs from that of the
-/// current one if a process was killed after a change that started a half.
-pub(super) fn older_digest(source: &mut Source<'_>, limits: Limits) -> Result<Option<u32>> {
+/// Returns the [`digest`] and the offsets of the older half of a file that was closed. The digest
+/// differs from that of the current one if a process was killed after a change that started a half.
+pub(super) fn older_half(
+    source: &mut Source<'_>,
+    limits: Limits,
+) -> Result<Option<(u32, Range<u64>)>> {
     let halves = source.halves()?;
     if !is_closed(source, &halves, limits)? {
         return Ok(None);
     }
     let [older, _] = halves[..] else { return Ok(None) };
     match Loaded::of(source, &older, ENDLESS.position, ENDLESS.next) {
-        Ok(older) => Ok(Some(digest(older.content.values()))),
+        Ok(older) => Ok(Some((digest(older.content.values()), older.start..older.end))),
         Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io) => Ok(None),
         Err(error) => Err(error),
     }

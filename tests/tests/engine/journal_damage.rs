@@ -9,7 +9,7 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::repair::{RepairPlan, Verification};
 use spanlog::state::StateUpdate;
 use spanlog::{CursorOptions, ErrorKind, Store};
-use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
+use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_limit;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, fixed_clock, open};
 
@@ -384,4 +384,33 @@ fn a_close_that_replaces_a_vanished_journal_leaves_no_finding() {
     disk.lose(std::path::Path::new(JOURNAL));
     store.close().unwrap();
     assert_eq!(verify(&disk).findings(), []);
+}
+
+/// Seed 745684462084. The next opening finds the change, but only in the page cache.
+#[test]
+fn a_change_whose_flush_has_failed_is_durable_after_the_next_opening_and_a_flush() {
+    for nth in 1.. {
+        let mem = new_disk();
+        set(&open(&mem, bare_options()).unwrap(), "old", b"1");
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        let store = open(&disk, bare_options()).unwrap();
+        store.update_state(&StateUpdate::new().set("new", Some(b"2"))).unwrap();
+        disk.fail_nth(Operation::Sync, nth, Failure::Io);
+        let _closed = store.close();
+        if disk.fired().is_empty() {
+            assert!(nth > 1);
+            break;
+        }
+        let store = open(&mem, bare_options()).unwrap();
+        assert!(store.state("new").unwrap().is_some(), "{nth}");
+        store.flush().unwrap();
+        let flushed = Arc::new(mem.crash(&mut || false));
+        store.close().unwrap();
+        let closed = Arc::new(mem.crash(&mut || false));
+        assert_eq!(verify(&closed).findings(), [], "{nth}");
+        for crashed in [flushed, closed] {
+            let store = open(&crashed, bare_options()).unwrap();
+            assert!(store.state("new").unwrap().is_some(), "{nth}");
+        }
+    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::engine::append::Receipt;
-use spanlog_engine::engine::backfill::finish_backfill;
+use spanlog_engine::engine::bridges::index_older_messages;
 use spanlog_engine::engine::logged_checkpoint::give_up_original;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::maintenance::cleaner::check_room_for_key_files;
@@ -240,7 +240,7 @@ impl Store {
             return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
         }
         let store = self.local()?;
-        finish_backfill(&store.engine)?;
+        index_older_messages(&store.engine)?;
         // First, because the next steps cannot be undone.
         check_room_for_key_files(&store.engine)?;
         store.parking.lock().hand_over()?;

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
 
 use spanlog::config::Redundancy;
 use spanlog::embedding::Task;
@@ -9,7 +11,7 @@ use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
 use spanlog::read::KeyQuery;
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_limit;
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
@@ -187,6 +189,80 @@ fn waiting_for_the_index_closes_a_bridge_after_a_skipped_range() {
         let (_machine, store) = reopened_after_backfill(limits, is_read_only);
         check(&store, 0..ALL);
     }
+}
+
+#[test]
+fn waiting_for_the_index_completes_what_the_scrub_has_begun() {
+    let limits = Limits { replay_bytes: 1, ..Limits::DEFAULT };
+    let (_machine, store) = reopened_after_backfill(limits, false);
+    store.run(Task::Probe).unwrap();
+    store.run(Task::Scrub).unwrap();
+    check(&store, 0..ALL);
+
+    let (machine, store) = reopened_after_backfill(limits, false);
+    store.run(Task::Probe).unwrap();
+    let reading = machine.disk.pause(Operation::Read);
+    thread::scope(|scope| {
+        scope.spawn(|| store.run(Task::Scrub).unwrap());
+        reading.wait();
+        scope.spawn(|| check(&store, 0..ALL));
+        thread::sleep(Duration::from_millis(100));
+        reading.wait();
+    });
+}
+
+#[test]
+fn a_hand_over_closes_a_bridge_after_a_skipped_range() {
+    let limits = Limits { replay_bytes: 1, ..Limits::DEFAULT };
+    let (_machine, store) = reopened_after_backfill(limits, false);
+    store.hand_over().unwrap();
+}
+
+/// Calls `test` for each older segment, with a store that has continued without it and without
+/// the queues. Its disk is back and sound, but the segment is still listed as damaged.
+fn with_outdated_damage(test: impl Fn(&Store)) {
+    let count = running().1.segments().unwrap().len();
+    let cases = [(false, false), (false, true), (true, false), (true, true)];
+    for (number, (has_bridge_first, is_reopened)) in
+        (0..count - 1).flat_map(|number| cases.map(|case| (number, case)))
+    {
+        let (first, store) = running();
+        store.wait_indexed().unwrap();
+        let path = store.segments().unwrap().remove(number).path;
+        let bad_sector = Some((path.clone(), 0));
+        first.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+        assert!(!survivors(&store).errors.is_empty());
+        first.probe_after(&store, 1000);
+        let machine = without(first.mem.kill(), path.parent().unwrap());
+        if has_bridge_first {
+            machine.open(bare_options()).close().unwrap();
+        }
+        machine.mem.lose(Path::new(QUEUE_FILES));
+        let mut store = machine.open(bare_options());
+        append(&store, OLD..ALL);
+        if is_reopened {
+            store.close().unwrap();
+            machine.end_faults();
+            store = machine.open(bare_options());
+        } else {
+            bring_back(&machine, &store);
+        }
+        test(&store);
+    }
+}
+
+#[test]
+fn waiting_for_the_index_covers_a_skipped_range_that_is_no_longer_damaged() {
+    with_outdated_damage(|store| check(store, 0..ALL));
+}
+
+#[test]
+fn outdated_damage_lets_no_reader_pass_a_message_before_a_bridge() {
+    with_outdated_damage(|store| {
+        let found = survivors(store);
+        let count = found.numbers.len() + found.errors.len();
+        assert!(count >= ALL as usize, "{:?}, {} errors", found.numbers, found.errors.len());
+    });
 }
 
 #[test]

@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 67] = [
+const MENDED_SEEDS: [u64; 68] = [
     320,
     547,
     549,
@@ -65,6 +65,7 @@ const MENDED_SEEDS: [u64; 67] = [
     639_430_080_194,
     710_004_142_225,
     745_684_462_084,
+    745_684_462_159,
     885_367_306_680,
     885_367_306_914,
     895_393_143_621,

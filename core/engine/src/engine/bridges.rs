@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::Engine;
 use super::backfill::{finish_backfill, readable_skipped};
 use super::background::Checkpointer;
+use super::damage::examine_skipped;
 use super::losses::{LossList, announce_return, offline_gaps};
 use crate::base::offsets::Position;
 use crate::directory::{ChangeGuard, Directories, Registry, Removal, call_limit, read_marker};
@@ -156,13 +157,15 @@ fn seal_file(
     })
 }
 
-/// Like [`finish_backfill`], and then closes the bridges that have waited for its skipped ranges.
+/// Like [`finish_backfill`], also for skipped ranges that are no longer damaged. Then closes the
+/// bridges that have waited for skipped ranges, whoever has indexed those.
 pub fn index_older_messages(engine: &Engine) -> Result<()> {
-    let has_skipped = !readable_skipped(engine).is_empty();
-    finish_backfill(engine)?;
-    if has_skipped {
-        try_close_bridges(engine);
+    if !engine.options.read_only {
+        let now_ms = engine.clock.steady_ms();
+        examine_skipped(engine, |skipped| engine.log.damage.is_due(skipped.start, now_ms));
     }
+    finish_backfill(engine)?;
+    try_close_bridges(engine);
     Ok(())
 }
 
@@ -191,9 +194,12 @@ pub(crate) fn close_bridges(engine: &Engine, change: &ChangeGuard<'_>) -> Result
     for bridged in directories.registry().bridged {
         let range = Position::new(bridged.start)..Position::new(bridged.end);
         let is_within = |gap: &Range<Position>| gap.start < range.end && range.start < gap.end;
+        if offline_gaps(engine).iter().any(is_within) {
+            continue;
+        }
         // The placeholders of a backfill may stand for records on either side of its start.
-        let is_preceded = readable_skipped(engine).first().is_some_and(|one| one.start < range.end);
-        if is_preceded || offline_gaps(engine).iter().any(is_within) {
+        examine_skipped(engine, |skipped| skipped.start < range.start && range.start < skipped.end);
+        if readable_skipped(engine).first().is_some_and(|one| one.start < range.end) {
             continue;
         }
         if log.start() < range.end {

@@ -78,6 +78,16 @@ pub(crate) fn examine_due(engine: &Engine, positions: &Range<Position>, effort: 
     log.damage.postpone(positions, &engine.clock, took_ms);
 }
 
+/// Examines those skipped ranges of a backfill that are listed as damaged, and that are wanted. The
+/// list may be out of date after an opening or the return of a disk.
+pub(crate) fn examine_skipped(engine: &Engine, is_wanted: impl Fn(&Range<Position>) -> bool) {
+    for range in backfill::skipped(&engine.queues) {
+        if engine.log.damage.covers(&range) && is_wanted(&range) {
+            examine_due(engine, &range, Effort::Patient);
+        }
+    }
+}
+
 /// Has the scrub step try the damaged records that an index has skipped. That may take long.
 pub(crate) fn retry_unindexed(engine: &Engine) {
     let damage = &engine.log.damage;

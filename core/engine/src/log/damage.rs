@@ -258,6 +258,14 @@ impl DamageList {
         state.suspected.first().or(due.map(|listed| &listed.range.positions)).cloned()
     }
 
+    /// Returns true if the listed range at `position` waits for an examination at a steady time.
+    pub(crate) fn is_due(&self, position: Position, now_ms: i64) -> bool {
+        let mut state = self.state.lock();
+        let is_deferred = state.scrub.deferred.iter().any(|deferred| deferred.contains(&position));
+        let Some(listed) = state.find(position) else { return false };
+        is_deferred || listed.due_ms.is_some_and(|due_ms| due_ms <= now_ms)
+    }
+
     /// Ends the examination of `positions`. `took_ms` is its duration, if it had a result.
     pub(crate) fn postpone(
         &self,

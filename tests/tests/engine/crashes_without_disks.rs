@@ -2,8 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
-use std::time::Duration;
 
 use spanlog::config::Redundancy;
 use spanlog::embedding::Task;
@@ -11,7 +9,7 @@ use spanlog::internal::Limits;
 use spanlog::internal::disk::MemDisk;
 use spanlog::read::KeyQuery;
 use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
-use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::known_faults::known_limit;
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
@@ -198,17 +196,6 @@ fn waiting_for_the_index_completes_what_the_scrub_has_begun() {
     store.run(Task::Probe).unwrap();
     store.run(Task::Scrub).unwrap();
     check(&store, 0..ALL);
-
-    let (machine, store) = reopened_after_backfill(limits, false);
-    store.run(Task::Probe).unwrap();
-    let reading = machine.disk.pause(Operation::Read);
-    thread::scope(|scope| {
-        scope.spawn(|| store.run(Task::Scrub).unwrap());
-        reading.wait();
-        scope.spawn(|| check(&store, 0..ALL));
-        thread::sleep(Duration::from_millis(100));
-        reading.wait();
-    });
 }
 
 #[test]

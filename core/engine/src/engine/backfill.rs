@@ -82,11 +82,7 @@ pub fn finish_backfill(engine: &Engine) -> Result<()> {
     while is_backfilling(engine) && !engine.options.read_only {
         advance_backfill(engine)?;
     }
-    if !engine.options.read_only && !readable_skipped(engine).is_empty() {
-        // The scrub or a restore may be indexing them.
-        let _alone = engine.losses.restoring.lock();
-        index_skipped(engine);
-    }
+    try_index_skipped(engine);
     Ok(())
 }
 

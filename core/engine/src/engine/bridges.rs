@@ -194,12 +194,12 @@ pub(crate) fn close_bridges(engine: &Engine, change: &ChangeGuard<'_>) -> Result
     for bridged in directories.registry().bridged {
         let range = Position::new(bridged.start)..Position::new(bridged.end);
         let is_within = |gap: &Range<Position>| gap.start < range.end && range.start < gap.end;
-        if offline_gaps(engine).iter().any(is_within) {
+        // The placeholders of a backfill may stand for records on either side of its start.
+        if is_preceded(engine, &range) || offline_gaps(engine).iter().any(is_within) {
             continue;
         }
-        // The placeholders of a backfill may stand for records on either side of its start.
         examine_skipped(engine, |skipped| skipped.start < range.start && range.start < skipped.end);
-        if readable_skipped(engine).first().is_some_and(|one| one.start < range.end) {
+        if is_preceded(engine, &range) {
             continue;
         }
         if log.start() < range.end {
@@ -215,6 +215,11 @@ pub(crate) fn close_bridges(engine: &Engine, change: &ChangeGuard<'_>) -> Result
         }
     }
     Ok(())
+}
+
+/// Returns true if a skipped range that begins before the end of `bridged` waits to be indexed.
+fn is_preceded(engine: &Engine, bridged: &Range<Position>) -> bool {
+    readable_skipped(engine).first().is_some_and(|skipped| skipped.start < bridged.end)
 }
 
 fn install_sealed(engine: &Engine, found: SegmentLocation) -> Result<()> {

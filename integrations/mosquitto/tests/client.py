@@ -84,7 +84,10 @@ class Client:
         return taken
 
     def receive_all(self):
-        """Returns the queued messages. A new one, which is delivered after them, ends the wait."""
+        """Returns the queued messages. A new one, which is delivered after them, ends the wait.
+
+        The broker must accept that one: Paho does not report the refusal of a message of QoS 2.
+        """
         end = f"$end/{time.monotonic_ns()}"
         self.subscribe(end)
         assert self.publish(end, "", 2)

@@ -97,7 +97,13 @@ def test_a_message_that_no_segment_can_hold_does_not_keep_a_disk_full(broker, mo
     sent = publish_until_refused(broker, V5, 100_000, lambda count: count == 200 and fill(disk))
     assert receive(broker, len(sent)) == sent
     wait_until_accepted(broker)
+    # The store may then copy the table to its log, which fills the disk until the next deletion.
     broker.crash_and_restart()
+    wait_until_accepted(broker)
+    # That copy may also come later, and `drain` needs a broker that accepts its last message.
+    broker.kill()
+    os.remove(disk / "ballast")
+    broker.start()
     assert drain(broker, "absent") == [large]
 
 

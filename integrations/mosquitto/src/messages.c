@@ -64,6 +64,7 @@ uint64_t messages_write(struct messages *messages, spanlog_bytes body) {
     if (status >= 0) {
         messages->is_refused = false;
         messages->end = receipt.end;
+        messages->end_offset = receipt.queue_offset + 1;
         return receipt.queue_offset;
     }
     // A message that no segment can hold stays in the table, and must not stop the others.

@@ -36,8 +36,10 @@ struct messages {
     /** The total of `bytes` of those in the log, and of those in the table. */
     uint64_t log_bytes;
     uint64_t table_bytes;
-    /** The position after the last record. */
+    /** The position after the last record, or a later one that the log has reached. */
     uint64_t end;
+    /** The offset after the last record. */
+    uint64_t end_offset;
     /** The total of `bytes` of all messages that were added or removed, and of new entries. */
     uint64_t changed_bytes;
     /** A longer message never moves to the log, so `table_bytes` does not count it. */

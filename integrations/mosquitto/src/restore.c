@@ -213,6 +213,7 @@ static bool load_messages(struct restoration *state) {
     while (status == SPANLOG_STATUS_OK) {
         status = messages_read(table->store, &offset, load_record, state);
     }
+    state->messages->end_offset = offset;
     return status == SPANLOG_STATUS_END && !state->lacks_memory &&
            table_scan(table, MESSAGES, load_entry, state) && !state->lacks_memory;
 }

@@ -240,12 +240,26 @@ static bool pass(void *context, uint64_t id, const spanlog_message_view *record)
     return can_pass;
 }
 
+/** Counts the store's copies of the table as obsolete, if no message can be appended after them. */
+static void pass_table_copies(struct storage *storage) {
+    struct messages *messages = &storage->messages;
+    spanlog_watermarks watermarks = SPANLOG_WATERMARKS_INIT;
+    storage_lock(storage);
+    if (storage_is_refusing(storage) &&
+        spanlog_store_watermarks(storage->store, &watermarks, NULL) >= 0) {
+        messages->end = watermarks.appended;
+        if (storage->front_offset >= messages->end_offset) storage->front_position = messages->end;
+    }
+    pthread_mutex_unlock(&storage->lock);
+}
+
 /** Deletes the oldest segments if that is possible and worthwhile. Returns true if it has. */
 static bool reclaim(struct storage *storage) {
     spanlog_store *store = storage->store;
     uint64_t segments = storage->room == ROOM_MUCH ? SEGMENTS_PER_TRIM : 1;
     storage->goal = storage->start + segments * storage->segment_size;
     while (messages_read(store, &storage->front_offset, pass, storage) == SPANLOG_STATUS_OK) {}
+    pass_table_copies(storage);
     if (storage->front_position < storage->goal) return false;
     uint64_t old_start = storage->start;
     spanlog_error *error = NULL;

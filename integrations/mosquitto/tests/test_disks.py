@@ -107,6 +107,25 @@ def test_a_message_that_no_segment_can_hold_does_not_keep_a_disk_full(broker, mo
     assert drain(broker, "absent") == [large]
 
 
+@pytest.mark.parametrize("lamps", [{}, {"lamp": b"on"}], ids=["obsolete", "live"])
+def test_records_after_the_last_message_do_not_keep_a_disk_full(broker, mount, lamps):
+    disk = mount("disk", "48m")
+    broker.start(f"plugin_opt_directory {disk}/segments", "plugin_opt_segment_size 1MiB")
+    publisher = Client(broker)
+    assert publisher.publish("lamp", "off", retain=True)
+    assert publisher.publish("lamp", lamps.get("lamp", ""), retain=True)
+    broker.stop()
+    # They stand for the store's copies of a large table.
+    lines = broker.directory / "lines"
+    lines.write_text(f"{0:100000}\n" * 200)
+    broker.spanlog("append", "--topic", "copies", "--lines", lines)
+    fill(disk)
+    broker.start()
+    wait_until_accepted(broker)
+    broker.crash_and_restart()
+    assert retained(broker) == lamps
+
+
 @pytest.mark.parametrize("size", [100, 16_000, 400_000])
 def test_nothing_acknowledged_is_lost_if_another_program_fills_the_disk(broker, mount, size):
     disk = mount("disk", "100m")

@@ -150,6 +150,43 @@ fn a_missing_last_segment_is_detected_and_can_be_abandoned() {
     original.check_appends(&open(&remaining, bare_options()).unwrap());
 }
 
+/// Regression test: the log continued after the earlier range, at positions that it had assigned.
+#[test]
+fn an_earlier_abandoned_range_does_not_hide_that_the_end_is_missing() {
+    let repair = |disk: &Arc<MemDisk>| {
+        let mut verification =
+            Verification::on(Arc::clone(disk) as Arc<_>, fixed_clock(), ROOT, &bare_options())
+                .unwrap();
+        verification.run().unwrap();
+        RepairPlan::of(&verification).unwrap().apply().unwrap();
+    };
+    for loses_all in [false, true] {
+        let mut original = TestStore::new(true);
+        let remaining = original.without(&original.last);
+        repair(&remaining);
+        let store = open(&remaining, bare_options()).unwrap();
+        append(&store, 0..MESSAGES);
+        store.wait_indexed().unwrap();
+        let mut lost = store.segments().unwrap();
+        lost.retain(|segment| loses_all || original.end <= segment.base);
+        original.end = store.watermarks().unwrap().appended;
+        original.next_offsets = next_offsets(&store);
+        store.close().unwrap();
+        for segment in lost {
+            remaining.lose(&segment.path);
+        }
+
+        assert_eq!(open(&remaining, bare_options()).unwrap_err().kind(), ErrorKind::Offline);
+        for _ in 0..2 {
+            let store = open(&remaining, bare_options().allow_offline(true)).unwrap();
+            assert_eq!(try_append(&store, MESSAGES).unwrap_err().kind(), ErrorKind::Offline);
+            store.close().unwrap();
+        }
+        repair(&remaining);
+        original.check_appends(&open(&remaining, bare_options()).unwrap());
+    }
+}
+
 /// Regression test: the directory of a dead disk could not be removed from the store.
 #[test]
 fn an_offline_directory_can_be_removed() {

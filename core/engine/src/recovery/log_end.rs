@@ -64,7 +64,8 @@ impl Survey {
         report: &Recovery,
         built_with_gaps: bool,
     ) -> Option<String> {
-        if self.end_of_lost(report.end).is_some() {
+        // A range that was abandoned earlier says nothing about the segments that followed it.
+        if self.end_of_lost(report.end).is_some_and(|base| expected <= base) {
             return None;
         }
         // Readers of a node need only what is acknowledged. For a writer, see `settle_end`.
@@ -123,7 +124,8 @@ impl Survey {
         }
     }
 
-    /// Returns the position at which the log continues if it ends in an abandoned range.
+    /// Returns the end of the last abandoned range, if the records stop before it. The log
+    /// continues there, unless [`Survey::why_end_is_missing`] finds that it has reached further.
     pub(crate) fn end_of_lost(&self, end: Position) -> Option<Position> {
         let lost_end = Position::new(self.directories.registry().lost.last()?.end);
         if end < lost_end && self.directories.drives().offline().is_empty() {

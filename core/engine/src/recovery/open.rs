@@ -519,7 +519,8 @@ impl Survey {
         }
         *is_whole = self.clean && !truncate;
         let is_changed = !*is_whole || report.records > 0 || !is_restored;
-        let is_changed = is_changed || self.end_of_lost(report.end).is_some();
+        let next_base = self.end_of_lost(report.end).filter(|_| missing_end.is_none());
+        let is_changed = is_changed || next_base.is_some();
         // Index entries after the last message are kept while their records may come back online.
         let checks_files = is_changed && missing_end.is_none();
 
@@ -530,7 +531,7 @@ impl Survey {
         let stuck = if self.options.read_only {
             Stuck::default()
         } else {
-            self.save(*is_whole, is_changed, &mut report)?
+            self.save(*is_whole, is_changed, next_base, &mut report)?
         };
         self.follow_start(start, &report)?;
 
@@ -795,8 +796,15 @@ impl Survey {
 
     /// Saves the result of recovery. After a crash at any point, the next open completes it.
     /// `is_whole` is true if the store was closed cleanly and there is nothing to truncate. Unless
-    /// it `is_changed` in any way, it still counts as closed afterwards.
-    fn save(&mut self, is_whole: bool, is_changed: bool, report: &mut Recovery) -> Result<Stuck> {
+    /// it `is_changed` in any way, it still counts as closed afterwards. The log continues at
+    /// `next_base`, if its end was abandoned.
+    fn save(
+        &mut self,
+        is_whole: bool,
+        is_changed: bool,
+        next_base: Option<Position>,
+        report: &mut Recovery,
+    ) -> Result<Stuck> {
         assert!(!self.options.read_only, "a read-only store saves nothing");
         self.check_end(report.end)?;
         let disk = Arc::clone(&self.disk);
@@ -827,7 +835,7 @@ impl Survey {
         if is_changed {
             mark_open(disk.as_ref(), &directories, &self.abort_path())?;
         }
-        if let Some(base) = self.end_of_lost(report.end) {
+        if let Some(base) = next_base {
             self.continue_at(base, report)?;
         }
         Ok(stuck)

@@ -74,13 +74,25 @@ impl Outage {
                 set.leave_out(lane, 0..backfilled_from(&queue));
             }
         }
+        // Each part of the replay may read all messages of the set. Even one from before its
+        // position can point into a later range: a rebuilt queue has a placeholder there for a
+        // deleted record, if it cannot tell that from an offline one.
+        for range in &self.offline {
+            for (lane, queue) in lanes(engine) {
+                let offsets = offsets_in(&queue, range)?;
+                // Leaving out later offsets would also skip those that precede them.
+                if set.leave_out(lane, offsets.start..offsets.end.min(set.next(lane))) {
+                    needed.push(range.clone());
+                }
+            }
+        }
         for range in &self.offline {
             if set.position < range.start {
                 set = set.replay_to(engine, range.start.min(engine.indexed()))?;
             }
             let unseen = range.start.max(set.position)..range.end;
             for (lane, queue) in lanes(engine) {
-                if set.leave_out(lane, queue.first_at(range.start)?..queue.first_at(range.end)?) {
+                if set.leave_out(lane, offsets_in(&queue, range)?) {
                     needed.push(range.clone());
                 }
                 if unseen.is_empty() {
@@ -98,6 +110,11 @@ impl Outage {
         }
         Ok((set.replay(engine)?, needed))
     }
+}
+
+/// Returns the offsets of a queue whose entries point into `range`.
+fn offsets_in(queue: &ConsumeQueue, range: &Range<Position>) -> Result<Range<u64>> {
+    Ok(queue.first_at(range.start)?..queue.first_at(range.end)?)
 }
 
 /// Leaves out the messages of a lane that a record in `range` may have ended, and returns the

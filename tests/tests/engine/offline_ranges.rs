@@ -190,6 +190,41 @@ fn an_offline_message_before_the_snapshot_holds_up_no_other() {
     assert_eq!(counts(), [1, 1, 1]);
 }
 
+/// The snapshot has the deleted record of a moved message. Its rebuilt queue takes that for an
+/// offline one, and the replay of the delivery comes before the offline segment.
+#[test]
+fn a_deleted_message_that_seems_to_be_offline_holds_up_no_other() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    let moved = store.prepare(&Message::new("moved", 0, b"")).unwrap();
+    deliver_after(&machine, &store, 0);
+    store.close().unwrap();
+    let store = machine.open(options());
+    roll(&store);
+    let start = store.watermarks().unwrap().appended;
+    park(&store, "delivered", 1);
+    deliver_after(&machine, &store, 1);
+    roll(&store);
+    let missing = roll(&store);
+    store.trim(start).unwrap();
+
+    let image = machine.mem.kill();
+    image.lose(Path::new("/store/consumequeue"));
+    let machine = without(image, &missing);
+    let store = machine.open(options());
+    park(&store, "later", 1);
+    deliver_after(&machine, &store, 100);
+    store.commit(&store.prepare(&Message::new("later", 0, b"")).unwrap()).unwrap();
+    store.commit(&moved).unwrap();
+    let counts = || ["moved", "delivered", "later"].map(|topic| count(&store, topic));
+    assert_eq!(counts(), [1, 1, 2]);
+    bring_back(&machine, &store);
+    store.wait_indexed().unwrap();
+    deliver_after(&machine, &store, 100);
+    assert_eq!(store.commit(&moved).unwrap_err().kind(), ErrorKind::Invalid);
+    assert_eq!(counts(), [1, 1, 2]);
+}
+
 #[test]
 fn an_offline_transaction_holds_up_no_other_without_a_key_index() {
     let machine = Machine::default();

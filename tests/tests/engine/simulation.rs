@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 69] = [
+const MENDED_SEEDS: [u64; 70] = [
     320,
     547,
     549,
@@ -50,6 +50,7 @@ const MENDED_SEEDS: [u64; 69] = [
     135_629_097_320,
     135_629_098_052,
     208_102_515_192,
+    208_102_515_604,
     209_260_933_462,
     211_270_549_938,
     211_270_551_451,

@@ -245,8 +245,9 @@ static void pass_table_copies(struct storage *storage) {
     struct messages *messages = &storage->messages;
     spanlog_watermarks watermarks = SPANLOG_WATERMARKS_INIT;
     storage_lock(storage);
-    if (storage_is_refusing(storage) &&
-        spanlog_store_watermarks(storage->store, &watermarks, NULL) >= 0) {
+    bool is_full = storage->room == ROOM_NONE || messages->is_refused;
+    if (is_full && spanlog_store_watermarks(storage->store, &watermarks, NULL) >= 0) {
+        if (watermarks.appended > messages->end) storage->copy_limit = watermarks.appended;
         messages->end = watermarks.appended;
         if (storage->front_offset >= messages->end_offset) storage->front_position = messages->end;
     }

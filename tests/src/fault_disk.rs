@@ -254,6 +254,7 @@ struct Plan {
     faults: Vec<Fault>,
     fired: Vec<Operation>,
     read_bytes: u64,
+    longest_buffer: usize,
     counts: [u64; Operation::ALL.len()],
     silent_fault: Option<SilentFault>,
     sparse: bool,
@@ -279,6 +280,10 @@ struct Plan {
 impl Plan {
     fn count(&mut self, operation: Operation) {
         self.counts[operation as usize] += 1;
+    }
+
+    fn note_buffer(&mut self, bytes: &[u8]) {
+        self.longest_buffer = self.longest_buffer.max(bytes.len());
     }
 
     /// Returns the failure of a call for the file with an unreadable sector.
@@ -436,6 +441,12 @@ impl FaultDisk {
     #[must_use]
     pub fn read_bytes(&self) -> u64 {
         self.plan().read_bytes
+    }
+
+    /// Returns the length of the longest read or write of an open file since the last call.
+    #[must_use]
+    pub fn take_longest_buffer(&self) -> usize {
+        std::mem::take(&mut self.plan().longest_buffer)
     }
 
     /// Replaces the limits of the inner disk.
@@ -840,6 +851,7 @@ impl FaultFile {
     fn enter_read(&self, at: u64, bytes: &[u8]) -> Result<()> {
         self.enter(Operation::ReadAt)?;
         self.disk.plan().read_bytes += bytes.len() as u64;
+        self.disk.plan().note_buffer(bytes);
         self.check_sector(self.disk.plan().conditions.bad_sector.as_ref(), at, bytes)
     }
 }
@@ -897,6 +909,7 @@ impl File for FaultFile {
     /// An injected fault leaves the first half of the bytes written, like a disk that becomes full.
     /// A failing disk accepts none.
     fn write_at(&self, at: u64, bytes: &[u8]) -> Result<()> {
+        self.disk.plan().note_buffer(bytes);
         if let Err(error) = self.enter(Operation::WriteAt) {
             if self.disk.plan().conditions.is_failing(&self.path()) {
                 return Err(error);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use spanlog::config::{DirectoryOptions, Redundancy, Role};
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::disk::Disk;
-use spanlog::internal::{DescribeOptions, describe_file};
+use spanlog::internal::{DescribeOptions, Limits, describe_file};
 use spanlog::repair::FileKind;
 use spanlog::report::Protection;
 use spanlog::{CursorOptions, ErrorKind, Message, Options, Position, ReadLimits, Store};
@@ -238,6 +238,34 @@ fn a_rebuild_reads_the_next_bytes_of_a_group_while_it_writes() {
     assert_eq!(store.moves().unwrap().moved_segments, 1);
     let bytes = machine.disk.read_bytes() - before;
     assert!(bytes < 2 * STEP_BYTES, "{bytes} bytes are more than the comparison needs");
+}
+
+/// The disk has members of groups, parities and mirrors.
+#[test]
+fn the_buffers_of_a_rebuild_do_not_grow_with_the_segments() {
+    const BODY_BYTES: usize = 120 << 10;
+    // A stripe, and a record that reaches beyond it.
+    const MAX_BUFFER_BYTES: usize = (1 << 20) + 2 * BODY_BYTES;
+    for segment_bytes in [2 << 20, 4 << 20] {
+        let machine = Machine::with_limits(Limits { step_bytes: 256 << 10, ..Limits::DEFAULT });
+        machine.mem.set_capacity(&disk(3), 1 << 30);
+        let (_, options) = with_disks(4, 1 << 30);
+        let store = machine.open(options.segment_size(segment_bytes).move_rate(0));
+        while store.segments().unwrap().len() < 10 {
+            store.append(&Message::new(TOPIC, 0, &vec![7; BODY_BYTES])).unwrap();
+            store.flush().unwrap();
+        }
+        store.rebalance().unwrap();
+        assert!(!parities(&machine).is_empty());
+        let _ = machine.disk.take_longest_buffer();
+        machine.mem.lose(&disk(1));
+        machine.probe_after(&store, 1000);
+        store.remove_directory(disk(1)).unwrap();
+        store.rebalance().unwrap();
+        assert_eq!(protection(&store), Protection::Protected);
+        let longest = machine.disk.take_longest_buffer();
+        assert!((1..=MAX_BUFFER_BYTES).contains(&longest), "{longest} of {segment_bytes} bytes");
+    }
 }
 
 #[test]
@@ -493,6 +521,32 @@ fn full_disks_and_a_capacity_keep_their_parities_while_retention_makes_room() {
         assert!(store.watermarks().unwrap().start > Position::ZERO);
         let files = store.inspect().unwrap().files;
         assert!(files.mirror_bytes * 100 < files.log_bytes * 40, "{files:?}");
+    }
+}
+
+#[test]
+fn unequal_disks_keep_their_parities_while_retention_makes_room() {
+    let (machine, options) = with_disks(6, 3 << 20);
+    for (number, bytes) in [(3, 4 << 20), (4, 6 << 20), (5, 12 << 20)] {
+        machine.mem.set_capacity(&disk(number), bytes);
+    }
+    let store = machine.open(options.segment_size(128 << 10));
+    for number in 0..800 {
+        store.append(&Message::new(TOPIC, 0, &vec![7; 60 << 10])).unwrap();
+        store.flush().unwrap();
+        machine.probe_after(&store, 11_000);
+        store.run(Task::Clean).unwrap();
+        store.run(Task::Move).unwrap();
+        assert_eq!(protection(&store), Protection::Protected, "{number}");
+    }
+    assert!(store.watermarks().unwrap().start > Position::ZERO);
+    assert!(!parities(&machine).is_empty());
+    store.close().unwrap();
+    for number in 0..6 {
+        let rest = restarted(&machine, machine.mem.kill());
+        rest.mem.lose(&disk(number));
+        let reader = rest.open(bare_options().read_only(true));
+        assert_eq!(reader.losses().unwrap(), [], "disk {number}");
     }
 }
 

@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of every run. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 70] = [
+const MENDED_SEEDS: [u64; 71] = [
     320,
     547,
     549,
@@ -66,6 +66,7 @@ const MENDED_SEEDS: [u64; 70] = [
     639_430_079_293,
     639_430_080_194,
     710_004_142_225,
+    719_475_771_959,
     745_684_462_084,
     745_684_462_159,
     885_367_306_680,

@@ -86,6 +86,7 @@ mod snapshots;
 mod space;
 mod state_file;
 mod topic_limits;
+mod truncated_losses;
 mod unexpected_files;
 mod unfreed;
 mod unindexed;

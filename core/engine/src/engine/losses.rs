@@ -314,6 +314,46 @@ fn add_filled(ranges: &mut Vec<MissingRange>, filled: Vec<MissingRange>) {
     }
 }
 
+/// Durably removes what lies after the end of a truncated log from the list. Requires: nothing was
+/// appended since. Afterwards, such a range cannot be told from a loss among the new records.
+pub(crate) fn trim_losses(engine: &Engine) -> Result<()> {
+    // The log of such a store may reach further than it shows.
+    if engine.options.read_only || engine.log.status.is(LogState::EndMissing) {
+        return Ok(());
+    }
+    let mut list = LossList::lock(engine);
+    if let Some(trimmed) = list.known.ranges.as_ref().and_then(|known| trimmed(engine, known)) {
+        list.known.ranges = Some(Arc::new(trimmed));
+        engine.losses.count_change();
+    }
+    // Not `save`: during an opening, the queues cannot describe the other ranges yet.
+    let Some(saved) = trimmed(engine, &read_losses(engine)?) else { return Ok(()) };
+    let bytes = encode_losses(&saved);
+    write_metadata(engine, || engine.disk.replace(&losses_path(engine), &bytes))
+}
+
+/// Returns the parts of `ranges` before the end of the log, unless that is all of them.
+fn trimmed(engine: &Engine, ranges: &[MissingRange]) -> Option<Vec<MissingRange>> {
+    let end = engine.log.appended();
+    if ranges.iter().all(|range| range.positions.end <= end) {
+        return None;
+    }
+    let shorten = |range: &mut MissingRange| {
+        range.positions.end = end;
+        range.bytes = range.bytes.min(end - range.positions.start);
+        // New messages take the offsets that the truncation has released.
+        range.runs.retain_mut(|(name, offsets)| {
+            let queue = engine.queues.find(&name.0, name.1);
+            offsets.end = offsets.end.min(queue.map_or(0, |queue| queue.reserved_end().get()));
+            !offsets.is_empty()
+        });
+    };
+    let mut ranges = ranges.to_vec();
+    ranges.retain(|range| range.positions.start < end);
+    ranges.retain_mut(|range| range.positions.end <= end || range.keep_after(shorten));
+    Some(ranges)
+}
+
 /// Reads the lost ranges, and returns true if there are any.
 pub(crate) fn load_losses(engine: &Engine) -> Result<bool> {
     let mut list = LossList::lock(engine);

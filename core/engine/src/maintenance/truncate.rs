@@ -3,6 +3,7 @@
 use crate::base::offsets::{NextOffsets, Position};
 use crate::engine::Engine;
 use crate::engine::background::Checkpointer;
+use crate::engine::losses::trim_losses;
 use crate::error::Result;
 use crate::files::{SAVED, private_dir};
 use crate::log::{LogState, salvage};
@@ -36,7 +37,8 @@ pub fn truncate(engine: &Engine, end: Position) -> Result<()> {
     log.raw().clear_damage(&(end..Position::MAX_STORED));
     // The records that stay take their offsets again when they are indexed.
     engine.queues.all().iter().for_each(|queue| queue.release_unindexed());
-    Ok(())
+    drop(indexing);
+    trim_losses(engine)
 }
 
 impl Cleaner {

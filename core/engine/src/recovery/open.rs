@@ -43,6 +43,7 @@ use crate::engine::changes::Unlogged;
 use crate::engine::damage::{load_damage, note_damage};
 use crate::engine::deletions::{check_none_forgotten, read_deletions, recover_deletions};
 use crate::engine::expirations::load_expirations;
+use crate::engine::losses::trim_losses;
 use crate::engine::stand_ins::review_directories;
 use crate::engine::torn::{forget_truncated, give_up_torn};
 use crate::engine::{Engine, Notifiers};
@@ -925,6 +926,7 @@ fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> R
         log::warn!("cannot give the last records a mirror yet: {error}");
     }
     forget_truncated(engine)?;
+    trim_losses(engine)?;
     give_up_torn(engine);
     if can_afford_skipped(engine) {
         load_damage(engine);

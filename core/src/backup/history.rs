@@ -109,9 +109,11 @@ pub fn check_continues(source: &LocalStore, next: &Ancestry, target: &LocalStore
 fn check_knows_end(source: &LocalStore) -> Result<()> {
     let log = source.engine.log();
     log.status().check_not(LogState::EndMissing)?;
-    // An earlier copy may have flushed records itself, which no mirror has yet.
-    if log.snapshot().last().is_some_and(|last| is_mirror(last)) {
-        let text = "the last segment cannot be read, and its mirror ends before the backup";
+    // An earlier copy may have flushed records itself, which no mirror has yet. The log then stops
+    // in the mirror, even if later segments have files.
+    let snapshot = log.snapshot();
+    if snapshot.find(log.appended()).or(snapshot.last()).is_some_and(|end| is_mirror(end)) {
+        let text = "a segment cannot be read, and its mirror ends before the backup";
         let error = Error::new(ErrorKind::Offline, text);
         return Err(
             error.with_advice("bring its disk back, or wait until a running writer flushes")

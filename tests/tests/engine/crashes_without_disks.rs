@@ -450,3 +450,29 @@ fn a_store_with_mirrors_opens_although_no_disk_has_room_for_a_segment() {
     bring_back(&machine, &store);
     check(&store, 0..30);
 }
+
+/// A backup flushes the segments itself, but not their mirrors.
+#[test]
+fn a_backup_that_is_ahead_of_a_mirror_is_not_taken_for_a_foreign_one() {
+    for (count, segments) in [(8, 1), (20, 2)] {
+        println!("{segments} segments");
+        let machine = Machine::default();
+        let store = machine.open(options().redundancy(Redundancy::Mirror));
+        append(&store, 0..5);
+        store.flush().unwrap();
+        append(&store, 5..count);
+        assert_eq!(store.segments().unwrap().len(), segments);
+        let backup = open(&Arc::new(MemDisk::new()), bare_options()).unwrap();
+        copy(&open_reader(&machine), &backup).unwrap();
+
+        let bad_sector = Some((store.segments().unwrap().remove(0).path, 0));
+        machine.disk.set_conditions(Conditions { bad_sector, ..Conditions::default() });
+        let error = copy(&open_reader(&machine), &backup).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Offline, "{error}");
+
+        machine.end_faults();
+        append(&store, count..count + 1);
+        copy(&open_reader(&machine), &backup).unwrap();
+        check(&backup, 0..count + 1);
+    }
+}

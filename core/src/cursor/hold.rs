@@ -9,7 +9,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::directory::retention::{Holder, Reason};
-use spanlog_engine::engine::losses::{are_queues_provisional, provisional_offsets};
+use spanlog_engine::engine::losses::are_queues_provisional;
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 use spanlog_engine::log::LogState;
@@ -22,6 +22,7 @@ use crate::cursor::letters::start_of;
 use crate::cursor::moved::{Moved, Piece, Unfinished, copies};
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
+use crate::cursor::provisional::first_offline;
 use crate::cursor::state::CursorState;
 
 /// A cursor has a holder for each of these, and cleaning may move one without the other.
@@ -188,6 +189,7 @@ impl Needs {
             offline.extend(first.and_then(|first| first_provisional(engine, &queue, first)));
             if let Some(skipped) = self.skipped.get(&queue.id()) {
                 jobs.extend(position(Some(&queue), first_awaited(engine, &queue, skipped)));
+                offline.extend(first_provisional_among(engine, &queue, skipped));
             }
         }
         let first_copy = self.queues.values().filter_map(|first| first.copy(engine)).min();
@@ -195,6 +197,7 @@ impl Needs {
         if let Some(copies) = copies(engine) {
             let first = self.queues.values().filter_map(First::first_of_all_copies).min();
             offline.extend(first.and_then(|first| first_provisional(engine, &copies, first)));
+            offline.extend(first_provisional_among(engine, &copies, &self.skipped_copies));
             jobs.extend(position(
                 Some(&copies),
                 first_awaited(engine, &copies, &self.skipped_copies),
@@ -240,10 +243,19 @@ impl Needs {
 /// Returns the first offline range that may have messages from `offset` on, of which a provisional
 /// queue knows nothing.
 fn first_provisional(engine: &Engine, queue: &ConsumeQueue, offset: u64) -> Option<Position> {
-    match provisional_offsets(engine, queue) {
-        Ok(all) => all.into_iter().find(|(_, offsets)| offset < offsets.end).map(|found| found.0),
+    first_provisional_among(engine, queue, std::slice::from_ref(&(offset..u64::MAX)))
+}
+
+/// Like [`first_provisional`], for the messages at some ordered runs of offsets.
+fn first_provisional_among(
+    engine: &Engine,
+    queue: &ConsumeQueue,
+    runs: &[Range<u64>],
+) -> Option<Position> {
+    runs.iter().find_map(|offsets| match first_offline(engine, queue, offsets.clone()) {
+        Ok(found) => found.map(|(position, _)| position),
         Err(_) => Some(engine.log().start()),
-    }
+    })
 }
 
 /// Returns the highest age of a dead letter that a cursor holds, in milliseconds.

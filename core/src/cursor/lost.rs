@@ -15,6 +15,7 @@ use crate::cursor::delivery::Delivery;
 use crate::cursor::member::Member;
 use crate::cursor::moved::{Place, copies, end_of_unreadable_at};
 use crate::cursor::progress::{Progress, Skipped};
+use crate::cursor::provisional::end_of_deleted;
 
 /// Restored messages become pending only while fewer messages than this are.
 const MAX_REQUEUED: usize = 1024;
@@ -28,16 +29,17 @@ enum Reread {
 
 impl Member {
     /// Reports and skips the unacknowledged messages below `min`, the start of their queue. Returns
-    /// true if there are any.
+    /// true if there are any. Stops at one that may only be offline.
     pub(super) fn skip_deleted(
         &self,
-        queue: u32,
+        queue: &ConsumeQueue,
         progress: &mut Progress,
         delivery: &mut Delivery,
         min: QueueOffset,
     ) -> bool {
-        let Some(missed) = progress.skip_deleted(min.get()) else { return false };
-        delivery.add_missed(queue, missed);
+        let end = end_of_deleted(&self.engine, queue, progress.floor()..min.get());
+        let Some(missed) = progress.skip_deleted(end) else { return false };
+        delivery.add_missed(queue.id(), missed);
         true
     }
 

@@ -8,7 +8,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::engine::backfill::with_backfill;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
+use spanlog_engine::index::consume_queue::{ConsumeQueue, QueueRef};
 use spanlog_engine::read::Watcher;
 use spanlog_engine::record::check_topic;
 
@@ -21,6 +21,7 @@ use crate::cursor::letters::end_of_letters;
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::{Progress, Stage};
+use crate::cursor::provisional::first_offset;
 use crate::cursor::report::CursorReport;
 use crate::cursor::seek::{Seek, targets};
 use crate::cursor::settings::Settings;
@@ -398,8 +399,8 @@ fn initial_state(engine: &Engine, topic: &str, options: &CursorOptions) -> Curso
     let listed = options.queues.iter().flatten().map(|&queue| (queue, 0));
     let existing = engine.queues().of_topic(topic);
     let existing = existing.iter().filter(|queue| options.includes(queue.id())).map(|queue| {
-        let Bounds { min, max } = queue.bounds();
-        (queue.id(), if options.from_end { max } else { min }.get())
+        let end = queue.bounds().max.get();
+        (queue.id(), if options.from_end { end } else { first_offset(engine, queue) })
     });
     let mut state = CursorState {
         fixed_queues: options.queues.is_some(),

@@ -46,6 +46,7 @@ mod pages;
 mod poll;
 mod progress;
 mod progress_map;
+mod provisional;
 mod purge;
 mod reasons;
 mod reclaim;

@@ -10,12 +10,14 @@ use std::ops::Range;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::engine::losses::are_queues_provisional;
-use spanlog_engine::error::{Error, Result};
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue, QueueRef};
 use spanlog_engine::read::{
     Batch, MOVED_TOPIC, ReadStatus, end_batch, end_of_unreadable, lost_range_of, read_copy,
 };
 use spanlog_engine::record::MessageView;
+
+use crate::cursor::provisional::first_offline;
 
 /// Returns some consecutive unfinished offsets, beginning with the first one from an offset on. The
 /// range is empty if there is none.
@@ -326,6 +328,12 @@ pub fn read_at(
     is_wanted: &dyn Fn(&MessageView<'_>) -> bool,
     read: impl FnOnce() -> Result<Batch>,
 ) -> Result<Batch> {
+    if are_queues_provisional(engine)
+        && end_of_provisional(engine, queue, (from.get(), place))?.is_some()
+    {
+        let text = "the queue was rebuilt without a directory that may have the message";
+        return Err(Error::new(ErrorKind::Offline, text).with_offset(from.get()));
+    }
     let mut missing = None;
     let end = match place {
         Place::Queue => return read(),
@@ -348,6 +356,24 @@ pub fn read_at(
     }
 }
 
+/// Returns the end of some messages from `offset` on, if provisional queues lack them only because
+/// they may be offline.
+#[cold]
+fn end_of_provisional(
+    engine: &Engine,
+    queue: (&str, u32),
+    (offset, place): (u64, Place),
+) -> Result<Option<u64>> {
+    let ((topic, id), offsets) = match place {
+        Place::Queue => (queue, offset..u64::MAX),
+        Place::QueueUntil(end) => (queue, offset..end),
+        Place::Copy(copy) => ((MOVED_TOPIC, 0), copy..copy + 1),
+    };
+    let Some(queue) = engine.queues().find(topic, id) else { return Ok(None) };
+    let run = first_offline(engine, &queue, offsets.clone())?.map(|(_, run)| run);
+    Ok(run.filter(|run| run.start == offsets.start).map(|run| offset + (run.end - run.start)))
+}
+
 /// Like [`end_of_unreadable`], for the `error` of [`read_at`].
 pub fn end_of_unreadable_at(
     engine: &Engine,
@@ -355,6 +381,12 @@ pub fn end_of_unreadable_at(
     (offset, place): (u64, Place),
     error: &Error,
 ) -> Option<u64> {
+    if error.kind() == ErrorKind::Offline
+        && let Ok(Some(end)) =
+            end_of_provisional(engine, (queue.topic(), queue.id()), (offset, place))
+    {
+        return Some(end);
+    }
     if let Place::Copy(copy) = place
         && let Some(copies) = copies(engine)
         && end_of_unreadable(engine, &copies, copy, error).is_some()

@@ -235,7 +235,7 @@ impl Member {
             && settings.free_slots(progress) > 0;
         *is_stuck |= has_failed;
         progress.moved.forget_deleted(&self.engine, (queue.topic(), queue.id()));
-        self.skip_deleted(queue.id(), progress, delivery, queue.bounds().min);
+        self.skip_deleted(queue, progress, delivery, queue.bounds().min);
         self.requeue_restored(queue, progress);
         has_failed
             || self.has_new_messages(queue, progress, settings)
@@ -406,7 +406,7 @@ impl Member {
             return Err(error.with_offset(from));
         }
         let next = batch.next();
-        if self.skip_deleted(id, progress, delivery, batch.kept_from()) {
+        if self.skip_deleted(queue, progress, delivery, batch.kept_from()) {
             return Ok((progress.next(), false));
         }
         if first < batch.kept_from() {
@@ -432,7 +432,7 @@ impl Member {
                 from
             }
             ReadStatus::TooSmall => {
-                self.skip_deleted(id, progress, delivery, next);
+                self.skip_deleted(queue, progress, delivery, next);
                 next.get()
             }
             ReadStatus::Removed if has_met_loss => {

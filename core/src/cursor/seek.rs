@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::engine::losses::are_queues_provisional;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::read::{Boundary, offset_at};
 
 use crate::cursor::cursors::Cursors;
+use crate::cursor::letters::start_of;
 use crate::cursor::progress::Progress;
+use crate::cursor::provisional::first_offset;
 use crate::cursor::state::CursorState;
 use crate::cursor::view::CursorView;
 
@@ -126,7 +129,7 @@ pub fn targets(
 ) -> Result<Vec<Target>> {
     let mut targets = Vec::new();
     for (queue, offset) in offsets(view, queues, seek)? {
-        let (originals_from, moved) = view.moved_jobs(queue);
+        let (mut originals_from, moved) = view.moved_jobs(queue);
         let mut first = None;
         for at in moved.into_iter().flat_map(|piece| piece.offsets) {
             let is_included = match seek {
@@ -141,6 +144,14 @@ pub fn targets(
                 first = Some(at);
                 break;
             }
+        }
+        if matches!(seek, Seek::Start)
+            && are_queues_provisional(view.engine)
+            && offset < start_of(view.engine, view.topic, queue)
+        {
+            // The originals from there on are only offline.
+            originals_from = offset;
+            first = first.filter(|at| *at < offset);
         }
         let offset = first.unwrap_or(offset.max(originals_from));
         targets.push(Target { queue, offset, originals_from });
@@ -159,7 +170,7 @@ fn offsets(
     match seek {
         Seek::Start => {
             for queue in queues {
-                targets.push((queue.id(), queue.bounds().min.get()));
+                targets.push((queue.id(), first_offset(engine, queue)));
             }
         }
         Seek::End => {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::MOVED_TOPIC;
-use spanlog::jobs::JobState;
-use spanlog::{CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
-use spanlog_tests::known_faults::{known_fault, known_limit};
+use spanlog::jobs::{JobState, Seek};
+use spanlog::{Cursor, CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog_tests::known_faults::known_limit;
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{TOPIC, append, options};
 
@@ -381,20 +381,153 @@ fn queues_without_a_disk_keep_the_moved_jobs_there() {
     assert_eq!(jobs_in_the_end(&machine, &store, "first"), 1);
 }
 
-#[test]
-fn a_cursor_that_polls_queues_without_a_disk_gets_its_jobs_later() {
-    let machine = Machine::default();
+/// The numbers of jobs before, on and after a missing disk.
+const LAYOUTS: [[u32; 3]; 4] = [[0, 2, 1], [1, 2, 1], [1, 2, 0], [0, 2, 0]];
+
+/// Returns a store whose queues were rebuilt without some jobs, and the directory of those.
+/// `prepare` is called before that. Retention has deleted an earlier job.
+fn with_rebuilt_jobs(machine: &Machine, layout: [u32; 3], prepare: fn(&Store)) -> (Store, PathBuf) {
     let store = machine.open(options());
     let put = || store.append(&Message::new("jobs", 0, b"")).unwrap();
     put();
-    drop(store.cursor("jobs", "team", CursorOptions::new()).unwrap());
-    let missing = roll(&store);
-    put();
+    roll(&store);
+    trim_all(&store);
+    let [_, missing, _] = layout.map(|count| {
+        for _ in 0..count {
+            put();
+        }
+        roll(&store)
+    });
+    prepare(&store);
     store.close().unwrap();
     machine.set_unmounted(Some(&missing));
-    let store = rebuild_queues(&machine, &store, options());
-    assert_eq!(finish_jobs(&store.cursor("jobs", "team", CursorOptions::new()).unwrap()).0, 1);
-    known_fault("rebuilt-queues-pass-offline-jobs", jobs_in_the_end(&machine, &store, "jobs") == 1);
+    (rebuild_queues(machine, &store, options()), missing)
+}
+
+fn team(store: &Store) -> Cursor {
+    store.cursor("jobs", "team", CursorOptions::new()).unwrap()
+}
+
+#[test]
+fn a_cursor_that_polls_queues_without_a_disk_gets_its_jobs_later() {
+    let histories: [fn(&Store); 3] = [
+        |_| (),
+        |store| drop(team(store)),
+        |store| drop(team(store).poll(ReadLimits::new(), Duration::ZERO).unwrap()),
+    ];
+    for (number, history) in histories.into_iter().enumerate() {
+        for layout @ [before, offline, after] in LAYOUTS {
+            println!("history {number}, layout {layout:?}");
+            let machine = Machine::default();
+            let (store, _) = with_rebuilt_jobs(&machine, layout, history);
+            machine.clock.advance(3_600_000);
+            assert_eq!(finish_jobs(&team(&store)).0, before + after);
+            store.close().unwrap();
+            // Neither another opening without the disk nor retention gives the jobs up.
+            let store = machine.open(options().allow_offline(true));
+            store.append(&Message::new("jobs", 0, b"")).unwrap();
+            assert_eq!(finish_jobs(&team(&store)).0, 1);
+            trim_all(&store);
+            assert_eq!(jobs_in_the_end(&machine, &store, "jobs"), offline);
+        }
+    }
+}
+
+#[test]
+fn an_ordered_cursor_waits_for_queues_without_a_disk_until_it_is_back_or_removed() {
+    for is_removed in [false, true] {
+        for layout @ [before, offline, after] in LAYOUTS {
+            println!("removed: {is_removed}, layout {layout:?}");
+            let machine = Machine::default();
+            let (store, missing) = with_rebuilt_jobs(&machine, layout, |_| ());
+            store.append(&Message::new("jobs", 0, b"")).unwrap();
+            let cursor = store.cursor("jobs", "team", CursorOptions::new().ordered(true)).unwrap();
+            let poll = || cursor.poll(ReadLimits::new(), Duration::ZERO);
+            for _ in 0..before {
+                cursor.ack(poll().unwrap().iter().next().unwrap().lease()).unwrap();
+            }
+            assert_eq!(poll().unwrap_err().kind(), ErrorKind::Offline);
+            if is_removed {
+                store.remove_directory(&missing).unwrap();
+                assert_eq!(finish_jobs(&cursor), (after + 1, 1));
+            } else {
+                assert_eq!(jobs_in_the_end(&machine, &store, "jobs"), offline + after + 1);
+            }
+        }
+    }
+}
+
+#[test]
+fn jobs_that_queues_without_a_disk_lack_hold_nothing_once_it_is_removed() {
+    for layout @ [before, _, after] in LAYOUTS {
+        let machine = Machine::default();
+        let (store, missing) = with_rebuilt_jobs(&machine, layout, |store| drop(team(store)));
+        store.append(&Message::new("jobs", 0, b"")).unwrap();
+        let cursor = team(&store);
+        assert_eq!(finish_jobs(&cursor), (before + after + 1, 1));
+        store.remove_directory(&missing).unwrap();
+        assert_eq!(finish_jobs(&cursor), (0, 0));
+        roll(&store);
+        trim_all(&store);
+        assert_eq!(store.segments().unwrap().len(), 1);
+    }
+}
+
+#[test]
+fn a_cursor_that_polls_queues_without_a_disk_gets_its_moved_jobs_later() {
+    let machine = Machine::default();
+    let store = rebuild_queues(&machine, &with_offline_copy(&machine), options());
+    let workers = |store: &Store| store.cursor("jobs", "workers", CursorOptions::new()).unwrap();
+    assert_eq!(finish_jobs(&workers(&store)), (1, 1));
+    trim_all(&store);
+    store.close().unwrap();
+    machine.end_faults();
+    assert_eq!(finish_jobs(&workers(&machine.open(options()))), (1, 0));
+}
+
+#[test]
+fn a_seek_to_the_start_of_queues_without_a_disk_includes_its_jobs() {
+    for layout @ [before, offline, after] in LAYOUTS {
+        let machine = Machine::default();
+        let (store, _) = with_rebuilt_jobs(&machine, layout, |_| ());
+        store.append(&Message::new("jobs", 0, b"")).unwrap();
+        let cursor = team(&store);
+        for _ in 0..2 {
+            assert_eq!(finish_jobs(&cursor), (before + after + 1, 1), "{layout:?}");
+            cursor.seek(Seek::Start).unwrap();
+        }
+        finish_jobs(&cursor);
+        assert_eq!(jobs_in_the_end(&machine, &store, "jobs"), offline, "{layout:?}");
+    }
+}
+
+#[test]
+fn a_redrive_passes_no_letter_that_queues_without_a_disk_lack() {
+    for is_rebuilt in [false, true] {
+        let machine = Machine::default();
+        let store = machine.open(options());
+        let fail = || {
+            store.append(&Message::new("jobs", 0, b"")).unwrap();
+            let cursor = team(&store);
+            for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
+                cursor.dead_letter(job.lease(), None).unwrap();
+            }
+        };
+        fail();
+        let missing = roll(&store);
+        fail();
+        store.close().unwrap();
+        machine.set_unmounted(Some(&missing));
+        let mut store = machine.open(options());
+        if is_rebuilt {
+            store = rebuild_queues(&machine, &store, options());
+        }
+        assert!(store.redrive("jobs", "team", None).is_err());
+        assert_eq!(finish_jobs(&team(&store)), (1, 0), "rebuilt: {is_rebuilt}");
+        store.close().unwrap();
+        machine.end_faults();
+        assert_eq!(machine.open(options()).redrive("jobs", "team", None).unwrap(), 1);
+    }
 }
 
 #[test]

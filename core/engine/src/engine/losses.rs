@@ -613,15 +613,22 @@ pub(crate) fn describe(engine: &Engine, gaps: &[Range<Position>]) -> Result<Vec<
     for queue in engine.queues.all() {
         let name = Arc::new((queue.topic().to_owned(), queue.id()));
         let end = assigned_end(engine, &queue)?.get();
-        let first = match engine.log.start() {
-            Position::ZERO => Some(0),
-            start => engine.losses.former_starts.of(&name, start).map(QueueOffset::get),
-        };
+        let first = former_start(engine, &name);
         for (at, offsets) in queue.offsets_in(&gaps[skipped..], first, end)? {
             ranges[skipped + at].runs.push((Arc::clone(&name), offsets));
         }
     }
     Ok(ranges)
+}
+
+/// Returns the first offset of a queue that retention has not deleted, if more than its entries
+/// tells that.
+#[must_use]
+pub fn former_start(engine: &Engine, name: &(String, u32)) -> Option<u64> {
+    match engine.log.start() {
+        Position::ZERO => Some(0),
+        start => engine.losses.former_starts.of(name, start).map(QueueOffset::get),
+    }
 }
 
 /// Returns true if the store knows the end of its log, but is poisoned and cannot move it.

@@ -38,7 +38,8 @@ pub fn truncate(engine: &Engine, end: Position) -> Result<()> {
     // The records that stay take their offsets again when they are indexed.
     engine.queues.all().iter().for_each(|queue| queue.release_unindexed());
     drop(indexing);
-    trim_losses(engine)
+    // The next call would find nothing to truncate, but an opening trims the list again.
+    trim_losses(engine).inspect_err(|_| log.status.poison("the list of losses is outdated"))
 }
 
 impl Cleaner {

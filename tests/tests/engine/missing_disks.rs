@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog::config::Role;
+use spanlog::config::{Redundancy, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
-use spanlog::report::Usage;
+use spanlog::report::{Protection, Usage};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, Store};
 use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
@@ -18,6 +18,7 @@ use spanlog_tests::small_store::{
 };
 
 use crate::active_disk::{active_directory, check_sound};
+use crate::mirrors::{protection, restarted, settle};
 
 /// Appends from `next` on until the active segment is in `dir`. Returns the next number.
 fn append_until(store: &Store, mut next: u32, dir: &str) -> u32 {
@@ -530,4 +531,41 @@ fn a_directory_is_missing_until_its_disk_can_be_locked() {
     bring_back(&disk, &store, "/d1");
     check(&store, 0..next);
     assert_eq!(mem.lock(Path::new("/d1")).unwrap_err().kind(), ErrorKind::Locked);
+}
+
+/// Regression test: the file in which the log continued still counted as failed, so an opening
+/// waited for the disk of its mirror, which might have had a copy.
+#[test]
+fn a_store_that_has_recovered_from_an_interrupted_failover_needs_no_particular_disk() {
+    let dirs = ["/d0", "/d1"];
+    for last_call in 1.. {
+        println!("the process ends at call {last_call}");
+        let machine = Machine::default();
+        let options = bare_options().directory(dirs[0]).directory(dirs[1]);
+        let store = machine.open(options.redundancy(Redundancy::Mirror));
+        append(&store, 0..3);
+        store.flush().unwrap();
+        append(&store, 3..5);
+        let failing = vec![active_directory(&store)];
+        machine.disk.set_conditions(Conditions { failing, ..Conditions::default() });
+        machine.disk.fail_from(last_call);
+        let has_moved = store.flush().is_ok();
+
+        let machine = restarted(&machine, machine.mem.kill());
+        let store = machine.open(bare_options());
+        append(&store, 5..7);
+        store.flush().unwrap();
+        settle(&machine, &store);
+        assert_eq!(protection(&store), Protection::Protected);
+        for dir in dirs {
+            let machine = restarted(&machine, machine.mem.kill());
+            machine.mem.lose(Path::new(dir));
+            let store = machine.open(bare_options());
+            append(&store, 7..9);
+            check(&store, 0..9);
+        }
+        if has_moved {
+            break;
+        }
+    }
 }

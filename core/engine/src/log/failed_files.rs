@@ -1,7 +1,8 @@
 //! The segment files whose flush has failed.
 //!
 //! Such a file gets a mark in the saved watermarks before it is replaced, so that recovery prefers
-//! any other file of the segment. The mark stays until the file is deleted.
+//! any other file of the segment. The mark stays until the file is deleted, or until an opening
+//! has found that no copy has replaced it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use crate::directory::retention::Directory;
 use crate::directory::{Removal, SavedWatermarks};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::name::segment_name;
-use crate::files::segment::{Prefix, PrefixState, Segment};
-use crate::log::{Log, OldFile, discard_mirrors};
+use crate::files::segment::{Prefix, PrefixState, Segment, is_mirror};
+use crate::log::{Log, LogState, OldFile, discard_mirrors};
 
 /// What has kept [`clear`] from removing a mark.
 #[derive(Debug)]
@@ -73,6 +74,38 @@ pub(super) fn clear(log: &Log, copy: &Segment) -> std::result::Result<(), ClearE
 /// Like [`clear`], for a caller that has only one directory to choose from.
 pub(crate) fn clear_failure(log: &Log, copy: &Segment) -> Result<()> {
     clear(log, copy).map_err(ClearError::into_error)
+}
+
+/// Removes the marks of the files that the log still uses, because their failover was not
+/// completed. Otherwise a later opening would wait for any missing disk, which might have a copy.
+/// Requires: the opening has listed all directories, and has flushed the untrusted pages.
+pub(crate) fn clear_unreplaced(log: &Log) {
+    let states = [LogState::ReadOnly, LogState::EndMissing, LogState::Poisoned];
+    if states.into_iter().any(|state| log.status.is(state)) {
+        return;
+    }
+    let registry = log.directories.registry();
+    let snapshot = log.snapshot();
+    let mut has_changed = false;
+    for segment in snapshot.segments() {
+        let id = segment.directory();
+        let base = segment.base();
+        let is_unreplaced = log.saved.has_failed(id, base)
+            && segment.is_writable()
+            && !is_mirror(segment)
+            && snapshot.prefix_at(base).is_none()
+            // A disk that was abandoned may return with the copy.
+            && !registry.is_given_up(base);
+        if is_unreplaced && log.directories.drives().sync_name(segment).is_ok() {
+            has_changed |= log.saved.content.lock().remove_failed(id, base, segment.len_bytes());
+        }
+    }
+    if has_changed {
+        log.saved.has_forgotten_failed.store(true, Ordering::Release);
+        if let Err(error) = log.save_watermarks(false) {
+            log::warn!("cannot record yet that no copy has replaced a failed file: {error}");
+        }
+    }
 }
 
 /// Returns true if the failed file of `base` in the directory `id` may have a prefix of the log.

@@ -94,7 +94,7 @@ pub(crate) use evacuate::{end_incomplete_segment, leave_slow_disk};
 pub(crate) use examine::{
     Effort, Passage, examine_with, first_store_ms, read_around, read_until_invalid,
 };
-pub(crate) use failed_files::{clear_failure, complete_prefix, use_old_file};
+pub(crate) use failed_files::{clear_failure, clear_unreplaced, complete_prefix, use_old_file};
 pub(crate) use failover::directories_beside_mirrors;
 pub(crate) use fill::{MIN_FILLER_BYTES, erased, filler};
 pub(crate) use healed::{overwrite, replace_prefix, replace_unfinished, switch_to};

@@ -60,8 +60,8 @@ use crate::index::key_index::KeyIndex;
 use crate::index::missing::Losses;
 use crate::log::{
     DamageCause, DamagedRange, Log, LogState, MirrorGuard, Recovered, Status, Stuck,
-    WatermarksFile, WritePath, decode_damage, has_unmirrored_records, open_mirrors, resize,
-    salvage, truncate_where_possible,
+    WatermarksFile, WritePath, clear_unreplaced, decode_damage, has_unmirrored_records,
+    open_mirrors, resize, salvage, truncate_where_possible,
 };
 use crate::options::{Durability, OnDamage, Options, Redundancy};
 use crate::read::{check_end_is_readable, retry_reading};
@@ -73,7 +73,7 @@ use crate::recovery::prefixes::{
 };
 use crate::recovery::rewind::Rewind;
 use crate::recovery::scan::Recovery;
-use crate::recovery::survey::{Survey, find_root, read_watermarks, scan_from};
+use crate::recovery::survey::{Survey, awaits_files, find_root, read_watermarks, scan_from};
 
 /// A store that was opened and recovered. No background step runs yet.
 pub struct Opened<T> {
@@ -581,6 +581,7 @@ impl Survey {
         // A new root only knows that the log was durable up to where it has continued.
         let durable = if self.watermarks.is_some() { self.flushed() } else { flushed };
         let mirrors = self.mirrors.take();
+        let has_all_files = !awaits_files(&self);
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints, losses));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
         engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));
@@ -604,6 +605,10 @@ impl Survey {
             begin_backfill(&engine);
         }
         let loaded = load(&engine)?;
+        // Not earlier: this saves the watermarks, and `load` needs those of the last process.
+        if has_all_files {
+            clear_unreplaced(&engine.log);
+        }
         // Otherwise a crash before the first background step would need all disks.
         if needs_checkpoint
             && engine.log.ceilings.are_kept()

@@ -569,3 +569,25 @@ fn a_store_that_has_recovered_from_an_interrupted_failover_needs_no_particular_d
         }
     }
 }
+
+/// Regression test: the failed file lost its mark although its records were only in the page cache.
+#[test]
+fn a_failed_file_whose_copy_has_vanished_survives_a_power_failure() {
+    let machine = Machine::default();
+    let store = machine.open(bare_options().directory("/d0").directory("/d1"));
+    append(&store, 0..5);
+    let failing = vec![active_directory(&store)];
+    machine.disk.set_conditions(Conditions { failing, ..Conditions::default() });
+    store.flush().unwrap();
+    let copy = active_directory(&store).join("00000000000000000000");
+    drop(store);
+
+    let machine = restarted(&machine, machine.mem.kill());
+    machine.mem.remove(&copy).unwrap();
+    machine.mem.sync_dir(copy.parent().unwrap()).unwrap();
+    let store = machine.open(bare_options());
+    check(&store, 0..5);
+
+    let machine = restarted(&machine, machine.mem.crash(&mut || false));
+    check(&machine.open(bare_options()), 0..5);
+}

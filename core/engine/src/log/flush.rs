@@ -415,7 +415,7 @@ fn flush_segment(
 
 /// Returns [`flush_segment`] as work for another thread. Its result is the reason why the file can
 /// no longer be found, if there is one.
-fn flush_job(
+pub(super) fn flush_job(
     segment: &Arc<Segment>,
     range: &Range<Position>,
     staged: &Staged,

@@ -607,7 +607,7 @@ impl Survey {
         let loaded = load(&engine)?;
         // Not earlier: this saves the watermarks, and `load` needs those of the last process.
         if has_all_files {
-            clear_unreplaced(&engine.log);
+            clear_unreplaced(&engine.log, durable);
         }
         // Otherwise a crash before the first background step would need all disks.
         if needs_checkpoint

@@ -11,14 +11,16 @@ use spanlog_engine::base::crc::checksum;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::engine::damage::damaged_position;
+use spanlog_engine::engine::losses::are_queues_provisional;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::index::consume_queue::TagFilter;
 use spanlog_engine::read::{Batch, MOVED_TOPIC, ReadLimits, end_batch, read_where};
 use spanlog_engine::record::{Message, MessageView, property, reconsume_times_of};
 
 use crate::cursor::jobs::CORRUPT;
-use crate::cursor::moved::{Place, read_unlocked};
+use crate::cursor::moved::{Place, copies, read_unlocked};
 use crate::cursor::name::dead_letter_topic;
+use crate::cursor::provisional::first_offset;
 use crate::cursor::state::CursorState;
 
 /// The topic and queue that a dead letter was taken from, as `TOPIC/QUEUE`.
@@ -91,6 +93,26 @@ pub fn end_of_own_letters(engine: &Engine, name: &str, state: &CursorState) -> u
     end_of_letters(engine, name).max(state.moved_letters.end())
 }
 
+/// Returns where to read letters from `from` on. Their expiry does not raise the offset that a
+/// cursor saves. So those before a provisional queue are deleted, unless known to be offline.
+fn pass_expired(engine: &Engine, topic: &str, state: &Mutex<CursorState>, mut from: u64) -> u64 {
+    if !are_queues_provisional(engine) {
+        return from;
+    }
+    let kept = engine.queues().find(topic, 0).map_or(0, |queue| first_offset(engine, &queue));
+    let first_copy = copies(engine).map_or(0, |copies| first_offset(engine, &copies));
+    let state = state.lock();
+    while from < kept {
+        from = match state.moved_letters.place(from) {
+            Place::Copy(copy) if copy >= first_copy => break,
+            Place::Copy(_) => from + 1,
+            Place::QueueUntil(end) => end.min(kept),
+            Place::Queue => kept,
+        };
+    }
+    from
+}
+
 /// Reads the next dead letters of a cursor, and advances `from`. Returns `None` at the end.
 pub fn read_letters(
     engine: &Engine,
@@ -99,9 +121,10 @@ pub fn read_letters(
     from: &mut u64,
 ) -> Result<Option<Batch>> {
     let queue = (&*dead_letter_topic(name), 0);
+    *from = pass_expired(engine, queue.0, state, *from);
     let mut sent = state.lock().sent_after(*from);
     while let Some(passed) = sent.take_if(|sent| sent.start <= *from) {
-        *from = passed.end;
+        *from = pass_expired(engine, queue.0, state, passed.end);
         sent = state.lock().sent_after(*from);
     }
     let first = QueueOffset::new(*from);

@@ -328,12 +328,21 @@ pub fn read_at(
     is_wanted: &dyn Fn(&MessageView<'_>) -> bool,
     read: impl FnOnce() -> Result<Batch>,
 ) -> Result<Batch> {
-    if are_queues_provisional(engine)
-        && end_of_provisional(engine, queue, (from.get(), place))?.is_some()
-    {
-        let text = "the queue was rebuilt without a directory that may have the message";
-        return Err(Error::new(ErrorKind::Offline, text).with_offset(from.get()));
+    if are_queues_provisional(engine) {
+        return read_provisional(engine, queue, (from, place), is_wanted, read);
     }
+    read_place(engine, queue, (from, place), is_wanted, read)
+}
+
+/// Like [`read_at`], but takes what the queues lack for deleted or lost.
+#[inline]
+fn read_place(
+    engine: &Engine,
+    queue: (&str, u32),
+    (from, place): (QueueOffset, Place),
+    is_wanted: &dyn Fn(&MessageView<'_>) -> bool,
+    read: impl FnOnce() -> Result<Batch>,
+) -> Result<Batch> {
     let mut missing = None;
     let end = match place {
         Place::Queue => return read(),
@@ -356,22 +365,66 @@ pub fn read_at(
     }
 }
 
-/// Returns the end of some messages from `offset` on, if provisional queues lack them only because
-/// they may be offline.
+/// Like [`read_at`], for provisional queues. The batch never passes over a message that they lack
+/// only because it may be offline.
 #[cold]
-fn end_of_provisional(
+fn read_provisional(
+    engine: &Engine,
+    queue: (&str, u32),
+    (from, place): (QueueOffset, Place),
+    is_wanted: &dyn Fn(&MessageView<'_>) -> bool,
+    read: impl FnOnce() -> Result<Batch>,
+) -> Result<Batch> {
+    let offline = || {
+        let text = "the queue was rebuilt without a directory that may have the message";
+        Error::new(ErrorKind::Offline, text).with_offset(from.get())
+    };
+    let Some(run) = provisional_run(engine, queue, (from.get(), place))? else {
+        return read_place(engine, queue, (from, place), is_wanted, read);
+    };
+    let end = QueueOffset::new(run.start);
+    if from < end {
+        let mut batch = read_place(engine, queue, (from, place), is_wanted, read)?;
+        // A read may pass fillers and deleted messages, and so continue within or after the run.
+        if batch.next() > end {
+            end_batch(&mut batch, end);
+        }
+        return Ok(batch);
+    }
+    if !matches!(place, Place::Copy(_)) || !has_record(engine, queue, from)? {
+        return Err(offline());
+    }
+    // Only the copy is offline. Retention may still delete the original before it is read.
+    let mut batch = read()?;
+    end_batch(&mut batch, from + 1);
+    let is_read = matches!(batch.status(), ReadStatus::Found | ReadStatus::NoMatch);
+    if is_read { Ok(batch) } else { Err(offline()) }
+}
+
+/// Returns true if a queue itself still has the message at `offset`.
+fn has_record(engine: &Engine, (topic, id): (&str, u32), offset: QueueOffset) -> Result<bool> {
+    let Some(queue) = engine.queues().find(topic, id) else { return Ok(false) };
+    let Bounds { min, max } = queue.bounds();
+    Ok((min..max).contains(&offset)
+        && missing_records(engine, &queue, offset.get()..offset.get() + 1)?.is_empty())
+}
+
+/// Returns the first messages in the `place` of `offset`, and from there on, that provisional
+/// queues lack only because they may be offline.
+#[cold]
+fn provisional_run(
     engine: &Engine,
     queue: (&str, u32),
     (offset, place): (u64, Place),
-) -> Result<Option<u64>> {
+) -> Result<Option<Range<u64>>> {
     let ((topic, id), offsets) = match place {
         Place::Queue => (queue, offset..u64::MAX),
         Place::QueueUntil(end) => (queue, offset..end),
         Place::Copy(copy) => ((MOVED_TOPIC, 0), copy..copy + 1),
     };
     let Some(queue) = engine.queues().find(topic, id) else { return Ok(None) };
-    let run = first_offline(engine, &queue, offsets.clone())?.map(|(_, run)| run);
-    Ok(run.filter(|run| run.start == offsets.start).map(|run| offset + (run.end - run.start)))
+    let run = first_offline(engine, &queue, offsets)?.map(|(_, run)| run);
+    Ok(run.map(|run| if matches!(place, Place::Copy(_)) { offset..offset + 1 } else { run }))
 }
 
 /// Like [`end_of_unreadable`], for the `error` of [`read_at`].
@@ -382,10 +435,10 @@ pub fn end_of_unreadable_at(
     error: &Error,
 ) -> Option<u64> {
     if error.kind() == ErrorKind::Offline
-        && let Ok(Some(end)) =
-            end_of_provisional(engine, (queue.topic(), queue.id()), (offset, place))
+        && let Ok(Some(run)) = provisional_run(engine, (queue.topic(), queue.id()), (offset, place))
+        && run.start == offset
     {
-        return Some(end);
+        return Some(run.end);
     }
     if let Place::Copy(copy) = place
         && let Some(copies) = copies(engine)

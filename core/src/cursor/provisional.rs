@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::engine::losses::{former_start, provisional_offsets};
+use spanlog_engine::engine::losses::{are_queues_provisional, former_start, provisional_offsets};
 use spanlog_engine::error::Result;
 use spanlog_engine::index::consume_queue::ConsumeQueue;
 
@@ -16,8 +16,14 @@ pub fn first_offline(
     queue: &ConsumeQueue,
     offsets: Range<u64>,
 ) -> Result<Option<(Position, Range<u64>)>> {
+    if offsets.is_empty() || !are_queues_provisional(engine) {
+        return Ok(None);
+    }
+    // Retention had deleted the earlier messages before the queue was rebuilt.
+    let former = former_start(engine, &(queue.topic().to_owned(), queue.id()));
+    let start = offsets.start.max(former.unwrap_or(0));
     Ok(provisional_offsets(engine, queue)?.into_iter().find_map(|(position, run)| {
-        let shared = run.start.max(offsets.start)..run.end.min(offsets.end);
+        let shared = run.start.max(start)..run.end.min(offsets.end);
         (!shared.is_empty()).then_some((position, shared))
     }))
 }

@@ -6,8 +6,10 @@ use std::time::Duration;
 use spanlog::embedding::{Next, Task};
 use spanlog::internal::MOVED_TOPIC;
 use spanlog::jobs::{JobState, Seek};
+use spanlog::read::TagFilter;
+use spanlog::repair::StoreCopy;
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
-use spanlog_tests::known_faults::known_limit;
+use spanlog_tests::known_faults::{known_fault, known_limit};
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{TOPIC, append, options};
 
@@ -506,16 +508,9 @@ fn a_redrive_passes_no_letter_that_queues_without_a_disk_lack() {
     for is_rebuilt in [false, true] {
         let machine = Machine::default();
         let store = machine.open(options());
-        let fail = || {
-            store.append(&Message::new("jobs", 0, b"")).unwrap();
-            let cursor = team(&store);
-            for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
-                cursor.dead_letter(job.lease(), None).unwrap();
-            }
-        };
-        fail();
+        add_letter(&store);
         let missing = roll(&store);
-        fail();
+        add_letter(&store);
         store.close().unwrap();
         machine.set_unmounted(Some(&missing));
         let mut store = machine.open(options());
@@ -528,6 +523,148 @@ fn a_redrive_passes_no_letter_that_queues_without_a_disk_lack() {
         machine.end_faults();
         assert_eq!(machine.open(options()).redrive("jobs", "team", None).unwrap(), 1);
     }
+}
+
+#[test]
+fn a_cursor_with_a_tag_filter_gets_the_jobs_that_queues_without_a_disk_lack() {
+    // The fillers at the end of a queue differ from those before a message.
+    for (first_tag, later) in [("wanted", 0), ("other", 0), ("wanted", 1), ("other", 1)] {
+        let machine = Machine::default();
+        let store = machine.open(options());
+        let [_, missing, _] =
+            [(first_tag, 1), ("wanted", 1), ("wanted", later)].map(|(tag, count)| {
+                for _ in 0..count {
+                    store.append(&Message::new("jobs", 0, b"").tags(tag)).unwrap();
+                }
+                roll(&store)
+            });
+        store.close().unwrap();
+        machine.set_unmounted(Some(&missing));
+        let finish = |store: &Store| {
+            let tagged = CursorOptions::new().tags(TagFilter::parse("wanted").unwrap());
+            finish_jobs(&store.cursor("jobs", "team", tagged).unwrap())
+        };
+        let store = rebuild_queues(&machine, &store, options());
+        let early = finish(&store).0;
+        store.append(&Message::new("jobs", 0, b"").tags("wanted")).unwrap();
+        assert_eq!(early + finish(&store).0, u32::from(first_tag == "wanted") + later + 1);
+        store.close().unwrap();
+        machine.end_faults();
+        assert_eq!(finish(&machine.open(options())), (1, 0));
+    }
+}
+
+fn add_letter(store: &Store) {
+    store.append(&Message::new("jobs", 0, b"")).unwrap();
+    let cursor = team(store);
+    for job in &cursor.poll(ReadLimits::new(), Duration::ZERO).unwrap() {
+        cursor.dead_letter(job.lease(), None).unwrap();
+    }
+}
+
+#[test]
+fn expired_letters_are_not_offline_in_queues_without_a_disk() {
+    for (is_moved, is_offline) in [(false, false), (false, true), (true, false), (true, true)] {
+        let outcomes = [false, true].map(|is_rebuilt| {
+            let machine = Machine::default();
+            let store = machine.open(options());
+            add_letter(&store);
+            if is_moved {
+                roll(&store);
+                trim_all(&store);
+            }
+            roll(&store);
+            machine.probe_after(&store, YEAR_SECONDS.cast_signed() * 1000);
+            trim_all(&store);
+            if is_offline {
+                add_letter(&store);
+            }
+            let missing = roll(&store);
+            add_letter(&store);
+            store.close().unwrap();
+            machine.set_unmounted(Some(&missing));
+            let mut store = machine.open(options());
+            if is_rebuilt {
+                store = rebuild_queues(&machine, &store, options());
+            }
+            let dead = store.job_counts("jobs", "team").ok().map(|counts| counts.dead);
+            let sent = store.redrive("jobs", "team", None).ok();
+            store.close().unwrap();
+            machine.end_faults();
+            (dead, sent, machine.open(options()).redrive("jobs", "team", None).unwrap())
+        });
+        assert_eq!(outcomes[1], outcomes[0], "moved: {is_moved}, offline: {is_offline}");
+        assert_eq!(outcomes[1].2, u64::from(is_offline));
+        assert!(is_offline || outcomes[1] == (Some(1), Some(1), 0), "{outcomes:?}");
+    }
+}
+
+#[test]
+fn a_job_that_was_deleted_before_the_queues_were_rebuilt_is_not_offline() {
+    let machine = Machine::default();
+    let store = machine.open(options());
+    let ordered = || CursorOptions::new().ordered(true).hold_age(Duration::from_secs(1));
+    drop(store.cursor("jobs", "team", ordered()).unwrap());
+    let put = || store.append(&Message::new("jobs", 0, b"")).unwrap();
+    put();
+    roll(&store);
+    machine.probe_after(&store, 10_000);
+    trim_all(&store);
+    put();
+    let missing = roll(&store);
+    put();
+    store.close().unwrap();
+    machine.set_unmounted(Some(&missing));
+    let store = rebuild_queues(&machine, &store, options());
+    let cursor = store.cursor("jobs", "team", ordered()).unwrap();
+    let poll = || cursor.poll(ReadLimits::new(), Duration::ZERO);
+    assert_eq!(poll().unwrap().missed().len(), 1);
+    assert_eq!(poll().unwrap_err().kind(), ErrorKind::Offline);
+    assert_eq!(store.cursors().unwrap()[0].queues[0].acknowledged.get(), 1);
+}
+
+/// A backup has both records.
+#[test]
+fn a_job_whose_copy_is_offline_is_read_from_its_original_in_queues_without_a_disk() {
+    let source = Machine::default().open(options());
+    source.append(&Message::new("jobs", 0, b"")).unwrap();
+    drop(team(&source));
+    roll(&source);
+    let machine = Machine::default();
+    let backup = machine.open(options().deliver(false));
+    for _ in 0..2 {
+        let mut copy = StoreCopy::new(&source, &backup).unwrap();
+        while copy.step().unwrap().is_some() {}
+        trim_all(&source);
+    }
+    backup.close().unwrap();
+    let store = machine.open(options());
+    assert_eq!(store.bounds(MOVED_TOPIC, 0).unwrap().unwrap().max.get(), 1);
+    let missing = roll(&store);
+    store.close().unwrap();
+    machine.set_unmounted(Some(&missing));
+    let store = rebuild_queues(&machine, &store, options());
+    assert_eq!(count(&store, MOVED_TOPIC), 0);
+    assert_eq!(finish_jobs(&team(&store)), (1, 0));
+}
+
+#[test]
+fn queues_without_a_disk_hide_its_messages_from_no_call() {
+    const FAULT: &str = "rebuilt-queues-hide-offline-messages";
+    let machine = Machine::default();
+    let (store, _) = with_rebuilt_jobs(&machine, [0, 2, 1], |store| drop(team(store)));
+    known_fault(FAULT, store.read("jobs", 0, QueueOffset::new(1), ReadLimits::new()).is_err());
+    known_fault(FAULT, store.job_counts("jobs", "team").unwrap().ready == 3);
+    team(&store).seek(Seek::Time { time_ms: 0 }).unwrap();
+    known_fault(FAULT, jobs_in_the_end(&machine, &store, "jobs") == 3);
+
+    let machine = Machine::default();
+    let (store, _) = with_rebuilt_jobs(&machine, [0, 2, 1], |_| ());
+    store.close().unwrap();
+    machine.mem.lose(Path::new("/store/.spanlog/queues"));
+    let store = rebuild_queues(&machine, &store, options());
+    drop(team(&store));
+    known_fault(FAULT, jobs_in_the_end(&machine, &store, "jobs") == 3);
 }
 
 #[test]

@@ -326,8 +326,10 @@ pub(crate) fn trim_losses(engine: &Engine) -> Result<()> {
         list.known.ranges = Some(Arc::new(trimmed));
         engine.losses.count_change();
     }
+    // The log does not depend on the list, so a file that cannot be read stops no opening.
+    let Ok(saved) = read_losses(engine) else { return Ok(()) };
+    let Some(saved) = trimmed(engine, &saved) else { return Ok(()) };
     // Not `save`: during an opening, the queues cannot describe the other ranges yet.
-    let Some(saved) = trimmed(engine, &read_losses(engine)?) else { return Ok(()) };
     let bytes = encode_losses(&saved);
     write_metadata(engine, || engine.disk.replace(&losses_path(engine), &bytes))
 }

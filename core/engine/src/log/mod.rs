@@ -20,6 +20,7 @@
 //! | `scrubbed.rs` | the progress of the scrub, which is saved with that list |
 //! | `copy.rs` | copying a segment to another directory, for all of the following |
 //! | `failover.rs`, `failed_files.rs`, `evacuate.rs` | moving a segment that is not finished |
+//! | `unreplaced.rs` | continuing in a failed file after an incomplete failover |
 //! | `prefix.rs` | a copy that lacks what a dead disk has, and its completion |
 //! | `relocate.rs` | moving a finished one |
 //! | `healed.rs` | taking what the healer has found |
@@ -62,6 +63,7 @@ mod state;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod unreplaced;
 mod walk;
 mod watermarks_file;
 mod writer;
@@ -94,7 +96,7 @@ pub(crate) use evacuate::{end_incomplete_segment, leave_slow_disk};
 pub(crate) use examine::{
     Effort, Passage, examine_with, first_store_ms, read_around, read_until_invalid,
 };
-pub(crate) use failed_files::{clear_failure, clear_unreplaced, complete_prefix, use_old_file};
+pub(crate) use failed_files::{clear_failure, complete_prefix, use_old_file};
 pub(crate) use failover::directories_beside_mirrors;
 pub(crate) use fill::{MIN_FILLER_BYTES, erased, filler};
 pub(crate) use healed::{overwrite, replace_prefix, replace_unfinished, switch_to};
@@ -114,5 +116,6 @@ pub(crate) use scrubbed::{EntryName, EntryState, sum_lengths};
 pub(crate) use seal::{Sealed, seal, seal_copy};
 pub(crate) use sectors::{SPOILED_HEAD, Sectors, list_bases};
 pub(crate) use tail::WritePath;
+pub(crate) use unreplaced::clear_unreplaced;
 pub(crate) use walk::{Chunk, corrupt_at, walk_chunk_in, walk_records};
 pub use walk::{skipped_sectors, walk_working_disks};

@@ -53,6 +53,14 @@ void messages_place(struct messages *messages, struct message *message, uint64_t
     }
 }
 
+size_t messages_padding(const struct messages *messages, uint64_t previous_end, uint64_t end,
+                        size_t len) {
+    uint64_t rest = messages->segment_size - previous_end % messages->segment_size;
+    if (end <= previous_end + rest) return 0;
+    // Records of the store have taken what exceeds this one.
+    return rest < len ? rest : len;
+}
+
 uint64_t messages_write(struct messages *messages, spanlog_bytes body) {
     spanlog_message record = SPANLOG_MESSAGE_INIT;
     record.topic = MESSAGE_TOPIC;
@@ -78,9 +86,12 @@ uint64_t messages_write(struct messages *messages, spanlog_bytes body) {
 }
 
 bool messages_append(struct messages *messages, struct message *message, spanlog_bytes encoded) {
+    uint64_t previous_end = messages->end;
     uint64_t offset = messages_write(messages, encoded);
-    if (offset != NOWHERE) messages_place(messages, message, offset, encoded.len);
-    return offset != NOWHERE;
+    if (offset == NOWHERE) return false;
+    size_t padding = messages_padding(messages, previous_end, messages->end, encoded.len);
+    messages_place(messages, message, offset, encoded.len + padding);
+    return true;
 }
 
 bool messages_probe(struct messages *messages) {

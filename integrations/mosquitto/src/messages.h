@@ -22,7 +22,7 @@ struct message {
     /** Its encoding until messages_save(), or NULL. */
     char *unsaved;
     uint32_t unsaved_len;
-    /** The space that its record takes. */
+    /** The space that its record takes, with the padding before it. */
     uint32_t bytes;
     /** While the broker starts: its publisher has yet to release it. */
     bool is_incoming;
@@ -54,9 +54,16 @@ struct message *messages_find(const struct messages *messages, uint64_t id);
 /** Like messages_find(), but adds a message that is NOWHERE. Returns NULL if memory is short. */
 struct message *messages_insert(struct messages *messages, uint64_t id);
 
-/** Records that a message with an encoding of `len` bytes is at `offset` now. */
+/** Records that a message is at `offset` now. `len` is that of its encoding and its padding. */
 void messages_place(struct messages *messages, struct message *message, uint64_t offset,
                     size_t len);
+
+/**
+ * Returns the rest of a segment that stays empty because a record with a body of `len` bytes has
+ * not fit there. A copy would leave as much, so that space is not obsolete while the message lives.
+ */
+size_t messages_padding(const struct messages *messages, uint64_t previous_end, uint64_t end,
+                        size_t len);
 
 /** Appends a record. Returns its queue offset, or NOWHERE if the log refuses it. */
 uint64_t messages_write(struct messages *messages, spanlog_bytes body);

@@ -11,6 +11,8 @@ struct restoration {
     struct table *table;
     struct messages *messages;
     struct subscribers *subscribers;
+    /** The position after the last record that was read. */
+    uint64_t record_end;
     uint64_t sequence;
     /** The session whose entries are being read, or NULL, and the start of their keys. */
     char *client_id;
@@ -49,7 +51,8 @@ static void want_retained(void *state, const char *key, struct reader value) {
 
 /* Then the messages. Each can have several copies, of which the last one counts. */
 
-static bool load(struct restoration *state, uint64_t id, uint64_t offset, struct reader encoded) {
+static bool load(struct restoration *state, uint64_t id, uint64_t offset, struct reader encoded,
+                 size_t padding) {
     struct message *message = messages_find(state->messages, id);
     if (!message) return false;
     if (message->offset == NOWHERE) {
@@ -63,20 +66,24 @@ static bool load(struct restoration *state, uint64_t id, uint64_t offset, struct
         free_message(&decoded);
         if (result != MOSQ_ERR_SUCCESS) return false;
     }
-    messages_place(state->messages, message, offset, encoded.len);
+    messages_place(state->messages, message, offset, encoded.len + padding);
     return true;
 }
 
-static bool load_record(void *state, uint64_t id, const spanlog_message_view *record) {
+static bool load_record(void *context, uint64_t id, const spanlog_message_view *record) {
+    struct restoration *state = context;
     struct reader body = {record->body.data, record->body.len, false};
-    load(state, id, record->queue_offset, body);
+    uint64_t end = record->position + record->record.len;
+    size_t padding = messages_padding(state->messages, state->record_end, end, body.len);
+    state->record_end = end;
+    load(state, id, record->queue_offset, body, padding);
     return true;
 }
 
 static void load_entry(void *context, const char *key, struct reader value) {
     struct restoration *state = context;
     struct reader start = value;
-    bool is_loaded = load(state, reader_number(&start), IN_TABLE, value);
+    bool is_loaded = load(state, reader_number(&start), IN_TABLE, value, 0);
     if (!is_loaded && !state->lacks_memory) table_remove(state->table, key);
 }
 
@@ -223,6 +230,7 @@ bool restore(struct storage *storage, struct subscribers *subscribers, uint64_t 
         .table = &storage->table,
         .messages = &storage->messages,
         .subscribers = subscribers,
+        .record_end = storage->start,
     };
     bool is_read = load_messages(&state) &&
                    table_scan(state.table, SESSIONS, read_session_part, &state) &&

@@ -205,6 +205,21 @@ bool storage_set_limits(struct storage *storage, const char *capacity, const cha
 
 /* Reclaiming space ============================================================================ */
 
+/**
+ * Allows copying the copies again, once that can gain more than the last time. The length of the
+ * log cannot tell: the store writes the table again when its last copy is deleted.
+ */
+static void raise_copy_limit(struct storage *storage) {
+    const struct messages *messages = &storage->messages;
+    uint64_t live = messages->log_bytes;
+    bool has_changed = messages->changed_bytes - storage->changed_bytes_at_limit > live / 8;
+    // Copying all messages cannot cause this: the store adds a third of that, or half a segment.
+    bool has_grown = messages->end - storage->copy_limit > 2 * live + storage->segment_size;
+    if (!has_changed && !has_grown) return;
+    storage->copy_limit = messages->end;
+    storage->changed_bytes_at_limit = messages->changed_bytes;
+}
+
 /** Returns true if enough of the log is obsolete to justify copying the messages at its start. */
 static bool should_copy(const struct storage *storage) {
     uint64_t length = storage->messages.end - storage->front_position;
@@ -247,7 +262,6 @@ static void pass_table_copies(struct storage *storage) {
     storage_lock(storage);
     bool is_full = storage->room == ROOM_NONE || messages->is_refused;
     if (is_full && spanlog_store_watermarks(storage->store, &watermarks, NULL) >= 0) {
-        if (watermarks.appended > messages->end) storage->copy_limit = watermarks.appended;
         messages->end = watermarks.appended;
         if (storage->front_offset >= messages->end_offset) storage->front_position = messages->end;
     }
@@ -287,7 +301,7 @@ static void review(struct storage *storage) {
     enum room room = measure(storage);
     storage_lock(storage);
     struct messages *messages = &storage->messages;
-    if (storage->seen_bytes != messages->changed_bytes) storage->copy_limit = messages->end;
+    raise_copy_limit(storage);
     storage->seen_bytes = messages->changed_bytes;
     storage->room = room;
     table_retry(&storage->table);

@@ -30,8 +30,10 @@ struct storage {
     /** The first record that may have a message. */
     uint64_t front_offset;
     uint64_t front_position;
-    /** The end of the log after the last change. Copying later records again would gain nothing. */
+    /** Later records may not be copied yet: see raise_copy_limit(). */
     uint64_t copy_limit;
+    /** The value of `messages.changed_bytes` when that was set. */
+    uint64_t changed_bytes_at_limit;
 
     /** Protects the remaining fields. The thread does not hold it during a flush. */
     pthread_mutex_t lock;

@@ -126,6 +126,25 @@ def test_records_after_the_last_message_do_not_keep_a_disk_full(broker, mount, l
     assert retained(broker) == lamps
 
 
+def last_segment_number(broker):
+    return int(broker.segments()[-1].name) >> 20
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+def test_a_full_store_does_not_copy_messages_for_the_padding_between_them(broker, restarts):
+    broker.start("plugin_opt_capacity 48MiB", "plugin_opt_segment_size 1MiB")
+    create_session(broker, "worker", "jobs")
+    # Two of them leave nearly a third of each segment empty.
+    sent = publish_until_refused(broker, V5, 360_000)
+    if restarts:
+        broker.crash_and_restart()
+    assert receive(broker, 4) == sent[:4]
+    # The plugin has decided about the following messages before it deletes these.
+    wait_for(lambda: int(broker.segments()[0].name) >> 20 >= 2)
+    broker.stop()
+    assert last_segment_number(broker) <= len(sent) // 2
+
+
 @pytest.mark.parametrize("size", [100, 16_000, 400_000])
 def test_nothing_acknowledged_is_lost_if_another_program_fills_the_disk(broker, mount, size):
     disk = mount("disk", "100m")

@@ -57,8 +57,9 @@ size_t messages_padding(const struct messages *messages, uint64_t previous_end, 
                         size_t len) {
     uint64_t rest = messages->segment_size - previous_end % messages->segment_size;
     if (end <= previous_end + rest) return 0;
-    // Records of the store have taken what exceeds this one.
-    return rest < len ? rest : len;
+    // Obsolete records may have caused more than a run of such messages would leave.
+    uint64_t most = messages->segment_size % (len + RECORD_OVERHEAD);
+    return rest < most ? rest : most;
 }
 
 uint64_t messages_write(struct messages *messages, spanlog_bytes body) {

@@ -40,7 +40,7 @@ struct messages {
     uint64_t end;
     /** The offset after the last record. */
     uint64_t end_offset;
-    /** The total of `bytes` of all messages that were added or removed, and of new entries. */
+    /** The total of `bytes` of all messages that were added or removed. */
     uint64_t changed_bytes;
     /** A longer message never moves to the log, so `table_bytes` does not count it. */
     uint64_t segment_size;
@@ -60,7 +60,7 @@ void messages_place(struct messages *messages, struct message *message, uint64_t
 
 /**
  * Returns the rest of a segment that stays empty because a record with a body of `len` bytes has
- * not fit there. A copy would leave as much, so that space is not obsolete while the message lives.
+ * not fit there, as far as copying the message would not gain that space.
  */
 size_t messages_padding(const struct messages *messages, uint64_t previous_end, uint64_t end,
                         size_t len);

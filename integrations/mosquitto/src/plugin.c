@@ -36,7 +36,6 @@ struct plugin {
 
 static void set(struct plugin *plugin, const char *key) {
     table_set(&plugin->storage.table, key, &plugin->value);
-    plugin->storage.messages.changed_bytes += strlen(key) + plugin->value.len;
 }
 
 static void unset(struct plugin *plugin, const char *key) {

@@ -33,8 +33,12 @@ bool storage_is_refusing(const struct storage *storage) {
            !table_is_healthy(&storage->table);
 }
 
+static uint64_t changed_bytes(const struct storage *storage) {
+    return storage->messages.changed_bytes + storage->table.changed_bytes;
+}
+
 static bool has_work(const struct storage *storage) {
-    uint64_t changed = storage->messages.changed_bytes - storage->seen_bytes;
+    uint64_t changed = changed_bytes(storage) - storage->seen_bytes;
     return !storage->is_running || changed > storage->segment_size / ROUNDS_PER_SEGMENT ||
            (storage_is_refusing(storage) && !storage->is_retrying);
 }
@@ -212,12 +216,12 @@ bool storage_set_limits(struct storage *storage, const char *capacity, const cha
 static void raise_copy_limit(struct storage *storage) {
     const struct messages *messages = &storage->messages;
     uint64_t live = messages->log_bytes;
-    bool has_changed = messages->changed_bytes - storage->changed_bytes_at_limit > live / 8;
+    bool has_changed = changed_bytes(storage) - storage->changed_bytes_at_limit > live / 8;
     // Copying all messages cannot cause this: the store adds a third of that, or half a segment.
     bool has_grown = messages->end - storage->copy_limit > 2 * live + storage->segment_size;
     if (!has_changed && !has_grown) return;
     storage->copy_limit = messages->end;
-    storage->changed_bytes_at_limit = messages->changed_bytes;
+    storage->changed_bytes_at_limit = changed_bytes(storage);
 }
 
 /** Returns true if enough of the log is obsolete to justify copying the messages at its start. */
@@ -302,7 +306,7 @@ static void review(struct storage *storage) {
     storage_lock(storage);
     struct messages *messages = &storage->messages;
     raise_copy_limit(storage);
-    storage->seen_bytes = messages->changed_bytes;
+    storage->seen_bytes = changed_bytes(storage);
     storage->room = room;
     table_retry(&storage->table);
     if (messages->is_refused) messages_probe(messages);

@@ -32,7 +32,7 @@ struct storage {
     uint64_t front_position;
     /** Later records may not be copied yet: see raise_copy_limit(). */
     uint64_t copy_limit;
-    /** The value of `messages.changed_bytes` when that was set. */
+    /** The value of changed_bytes() when that was set. */
     uint64_t changed_bytes_at_limit;
 
     /** Protects the remaining fields. The thread does not hold it during a flush. */
@@ -40,7 +40,7 @@ struct storage {
     pthread_cond_t has_work;
     struct table table;
     struct messages messages;
-    /** The value of `messages.changed_bytes` when the thread began its last round. */
+    /** The value of changed_bytes() when the thread began its last round. */
     uint64_t seen_bytes;
     enum room room;
     /** The thread knows that messages are refused, and makes a round every second. */

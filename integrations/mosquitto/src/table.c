@@ -114,6 +114,7 @@ static void postpone(struct table *table, spanlog_state_entry change) {
 }
 
 static void change(struct table *table, spanlog_state_entry entry) {
+    table->changed_bytes += strlen(entry.key) + entry.value.len;
     if (!table_is_saved(table) || !save(table, entry)) postpone(table, entry);
 }
 

@@ -23,6 +23,8 @@ struct table {
     size_t fan_out_bytes;
     /** The number of entries of the reserve. */
     size_t reserve_count;
+    /** The length of all changes so far, apart from a growing reserve. The log may get a copy. */
+    uint64_t changed_bytes;
     /** When the last update has ended, in milliseconds of the monotonic clock. */
     uint64_t updated_ms;
 };

@@ -57,12 +57,6 @@ size_t storage_max_bytes(const struct storage *storage) {
     return storage->segment_size / 2;
 }
 
-bool storage_accepts(struct storage *storage, size_t bytes) {
-    if (storage_is_refusing(storage)) return false;
-    // If the log refuses a short message, it fits into the reserve of the table.
-    return bytes <= SHORT_MESSAGE_BYTES || messages_probe(&storage->messages);
-}
-
 /* Measuring =================================================================================== */
 
 static spanlog_report *get_report(spanlog_store *store, const char *name) {
@@ -91,13 +85,25 @@ static bool starts_with(const char *text, const char *start) {
     return strncmp(text, start, strlen(start)) == 0;
 }
 
-/** Returns true if a disk lacks room for copies, which the thresholds of a smaller one allow. */
-static bool is_too_full(const struct storage *storage, uint64_t used, uint64_t available) {
-    uint64_t size = LARGE_DISK_SEGMENTS * storage->segment_size;
-    if (size > used + available) size = used + available;
+/** Returns true if a space that refuses by the default ratio of `size` lacks room for copies. */
+static bool is_too_full(const struct storage *storage, uint64_t size, uint64_t available) {
     // One segment crosses this limit, and the next one takes the copies.
     uint64_t needed = size * REFUSE_PERCENT / 100 + 2 * storage->segment_size;
     return storage->has_default_force && available < needed;
+}
+
+/** The thresholds suit the smallest disk, so they do not ensure that room on a larger one. */
+static bool is_disk_too_full(const struct storage *storage, uint64_t used, uint64_t available) {
+    uint64_t size = LARGE_DISK_SEGMENTS * storage->segment_size;
+    if (size > used + available) size = used + available;
+    return is_too_full(storage, size, available);
+}
+
+/** Nor do they in a capacity of few segments. `json` has the metrics. */
+static bool is_capacity_too_full(const struct storage *storage, const char *json) {
+    uint64_t capacity = strtoull(NEXT_FIELD(json, "capacity_bytes"), NULL, 10);
+    uint64_t used = strtoull(NEXT_FIELD(json, "store_bytes"), NULL, 10);
+    return is_too_full(storage, capacity, capacity > used ? capacity - used : 0);
 }
 
 /** Returns the room in the best directory. */
@@ -119,13 +125,27 @@ static enum room measure(const struct storage *storage) {
         if (!starts_with(takes_segments, "true")) continue;
         if (!is_relaxed && !starts_with(pressure, "\"clean\"")) continue;
         uint64_t free_bytes = strtoull(available, NULL, 10);
-        if (is_too_full(storage, strtoull(used, NULL, 10), free_bytes)) continue;
+        uint64_t used_bytes = strtoull(used, NULL, 10);
+        if (!has_capacity && is_disk_too_full(storage, used_bytes, free_bytes)) continue;
         uint64_t segments = free_bytes / storage->segment_size;
         bool is_much = is_relaxed && !has_capacity && segments > 8 * SEGMENTS_PER_TRIM;
         best = is_much ? ROOM_MUCH : ROOM_LITTLE;
     }
+    if (has_capacity && is_capacity_too_full(storage, json)) best = ROOM_NONE;
     spanlog_report_free(report);
     return best;
+}
+
+bool storage_accepts(struct storage *storage, size_t bytes) {
+    // The thread can be busy while a publisher takes the room for copies.
+    uint64_t end = storage->messages.end;
+    if (end / storage->segment_size > storage->measured_end / storage->segment_size) {
+        storage->room = measure(storage);
+        storage->measured_end = end;
+    }
+    if (storage_is_refusing(storage)) return false;
+    // If the log refuses a short message, it fits into the reserve of the table.
+    return bytes <= SHORT_MESSAGE_BYTES || messages_probe(&storage->messages);
 }
 
 /* Limits ====================================================================================== */
@@ -189,7 +209,7 @@ bool storage_set_limits(struct storage *storage, const char *capacity, const cha
     spanlog_report_free(changes);
     if (!get_sizes(storage->store, &sizes)) return false;
     storage->segment_size = storage->messages.segment_size = sizes.segment;
-    storage->has_default_force = !has_capacity && !(thresholds && strstr(thresholds, "force"));
+    storage->has_default_force = !(thresholds && strstr(thresholds, "force"));
     // A smaller capacity ends segments early, and the plugin measures the log by its positions.
     if (sizes.capacity > 0 && sizes.capacity / MIN_SEGMENTS < sizes.segment) {
         notice(MOSQ_LOG_ERR, "the capacity must hold 8 segments: raise it, or create a store with "
@@ -302,12 +322,16 @@ static void move_to_log(void *context, const char *key, struct reader value) {
 
 /** Finds out whether publishers can be accepted. */
 static void review(struct storage *storage) {
+    struct messages *messages = &storage->messages;
+    storage_lock(storage);
+    uint64_t end = messages->end;
+    pthread_mutex_unlock(&storage->lock);
     enum room room = measure(storage);
     storage_lock(storage);
-    struct messages *messages = &storage->messages;
     raise_copy_limit(storage);
     storage->seen_bytes = changed_bytes(storage);
     storage->room = room;
+    storage->measured_end = end;
     table_retry(&storage->table);
     if (messages->is_refused) messages_probe(messages);
     if (!storage_is_refusing(storage) && messages->table_bytes > 0) {

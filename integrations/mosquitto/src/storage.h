@@ -43,6 +43,8 @@ struct storage {
     /** The value of changed_bytes() when the thread began its last round. */
     uint64_t seen_bytes;
     enum room room;
+    /** The value of `messages.end` before that was measured. */
+    uint64_t measured_end;
     /** The thread knows that messages are refused, and makes a round every second. */
     bool is_retrying;
     bool is_running;

@@ -145,20 +145,23 @@ def test_a_full_store_does_not_copy_messages_for_the_padding_between_them(broker
     assert last_segment_number(broker) <= len(sent) // 2
 
 
-def test_a_full_store_gains_the_padding_that_obsolete_messages_have_caused(broker):
-    broker.start("plugin_opt_capacity 48MiB", "plugin_opt_segment_size 1MiB")
+@pytest.mark.parametrize(("capacity", "mixed", "total"), [(48, 30, 56), (16, 9, 16)])
+def test_a_full_store_gains_the_padding_that_obsolete_messages_have_caused(
+    broker, capacity, mixed, total
+):
+    broker.start(f"plugin_opt_capacity {capacity}MiB", "plugin_opt_segment_size 1MiB")
     create_session(broker, "worker", "jobs")
     publisher = Client(broker)
     # Each job keeps the next lamp out of its segment.
-    for number in range(30):
+    for number in range(mixed):
         assert publisher.publish(f"lamp/{number}", bytes(480_000), retain=True)
         assert publisher.publish("jobs", bytes(100_000))
-    assert len(receive(broker, 30)) == 30
+    assert len(receive(broker, mixed)) == mixed
     # They fit only once the lamps share their segments.
-    for number in range(30, 56):
+    for number in range(mixed, total):
         wait_for(lambda n=number: publisher.publish(f"lamp/{n}", bytes(500_000), retain=True))
     broker.crash_and_restart()
-    assert len(retained(broker)) == 56
+    assert len(retained(broker)) == total
 
 
 @pytest.mark.parametrize("size", [100, 16_000, 400_000])

@@ -101,6 +101,9 @@ static bool is_disk_too_full(const struct storage *storage, uint64_t used, uint6
 
 /** Nor do they in a capacity of few segments. `json` has the metrics. */
 static bool is_capacity_too_full(const struct storage *storage, const char *json) {
+    // The other files can leave less than that room, and a log this short has little to gain.
+    uint64_t log = strtoull(NEXT_FIELD(NEXT_FIELD(json, "files"), "log_bytes"), NULL, 10);
+    if (log <= 3 * storage->segment_size) return false;
     uint64_t capacity = strtoull(NEXT_FIELD(json, "capacity_bytes"), NULL, 10);
     uint64_t used = strtoull(NEXT_FIELD(json, "store_bytes"), NULL, 10);
     return is_too_full(storage, capacity, capacity > used ? capacity - used : 0);

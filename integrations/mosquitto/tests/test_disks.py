@@ -126,6 +126,15 @@ def test_records_after_the_last_message_do_not_keep_a_disk_full(broker, mount, l
     assert retained(broker) == lamps
 
 
+def test_the_smallest_capacity_takes_messages(broker):
+    broker.start("plugin_opt_capacity 4MiB", "plugin_opt_segment_size 512KiB")
+    create_session(broker, "worker", "jobs")
+    sent = publish_until_refused(broker, V5, 10_000)
+    assert len(sent) > 20
+    assert receive(broker, len(sent)) == sent
+    wait_until_accepted(broker)
+
+
 def last_segment_number(broker):
     return int(broker.segments()[-1].name) >> 20
 

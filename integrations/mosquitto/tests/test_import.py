@@ -172,7 +172,10 @@ def test_an_import_that_does_not_fit_stops_the_start(broker, file):
         assert f"cannot import {file} at offset" in broker.fail_to_start()
     # This has no room for the records of the earlier attempts.
     broker.start("plugin_opt_capacity 26MiB")
-    assert drain(broker, "worker") == sent
+    # The store is full, so it would refuse the message with which `drain` ends.
+    received = Client(broker, "worker", expiry=NEVER).receive(len(sent))
+    assert [message.payload for message in received] == sent
+    assert f"{len(sent)} queued" in broker.log()
 
 
 def test_a_message_that_no_segment_can_hold_stops_the_start(broker):

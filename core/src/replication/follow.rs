@@ -99,9 +99,10 @@ fn follow(
     }
     let log = node.engine.log();
     let may_be_restarting = log.start() > Position::ZERO && log.start() == log.appended();
-    if log.appended() < upstream.status.start || may_be_restarting {
+    if upstream.is_overtaken(log.appended()) || may_be_restarting {
         upstream.restart()?;
     }
+    upstream.check_past_gaps()?;
     upstream.copy(network.local_address().map(|address| address.port()))
 }
 
@@ -143,6 +144,39 @@ impl Upstream<'_> {
         Err(Error::new(ErrorKind::Invalid, text))
     }
 
+    /// Returns true if the log has to be deleted and started again, if it ends at `end`.
+    ///
+    /// **A standby gives up only records that retention has deleted at its leader.** A leader with
+    /// gaps may lack the others, and nothing shows that another node has them.
+    fn is_overtaken(&self, end: Position) -> bool {
+        let Status { start, incomplete, .. } = &self.status;
+        let has_retained_records = self.node.engine.log().start().max(incomplete.start) < end;
+        let is_standby = self.node.options().group.is_none();
+        end < *start && !(is_standby && has_retained_records)
+    }
+
+    /// Fails if the log ends before the end of the leader's last gap. The node then fetches
+    /// nothing, so that no append of the leader counts on a follower that cannot reach it.
+    fn check_past_gaps(&self) -> Result<()> {
+        let end = self.node.engine.log().appended();
+        let gaps_end = self.status.incomplete.end;
+        if end >= gaps_end {
+            return Ok(());
+        }
+        let text = format!(
+            "the log ends at {end}, and the leader lacks records up to {gaps_end}. This store may \
+             have the only copy of some, so it keeps its log: bring the leader's disk back, or \
+             restore the leader from this store and then empty this one"
+        );
+        let error = Error::new(ErrorKind::Offline, text);
+        // A report is only logged if the node had no problem before, and connecting is one.
+        let is_new = self.node.state.lock().report.problem != Some(error.to_string());
+        if is_new {
+            log::error!("cannot follow the leader: {error}");
+        }
+        Err(error)
+    }
+
     /// Makes the log a prefix of the leader's, and saves its epochs. If that would remove
     /// acknowledged records, changes nothing and returns the position at which the logs differ.
     fn adopt_epochs(&mut self) -> Result<Option<Position>> {
@@ -180,7 +214,7 @@ impl Upstream<'_> {
         }
         let changing = node.lock_in(self.turn)?;
         // A log that is too far behind is deleted anyway. Its last records are never acknowledged.
-        let is_behind = common.min(log.appended()) < self.status.start;
+        let is_behind = self.is_overtaken(common.min(log.appended()));
         let end = if is_behind { acknowledged } else { common };
         if end < log.appended() {
             truncate(engine, end)?;

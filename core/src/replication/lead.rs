@@ -272,21 +272,22 @@ fn status(node: &Node) -> Result<Status> {
     node.check_log()?;
     // The end is read first: an older list would lack a segment that was added since.
     let appended = log.appended();
-    let mut gaps = log.snapshot().gaps_in(log.start()..appended);
+    let log_start = log.start();
+    let mut gaps = log.snapshot().gaps_in(log_start..appended);
     if node.options().group.is_some() {
         // The others are healed, perhaps from the follower that would delete its log otherwise.
         gaps.retain(|gap| log.reader().lost_range(gap.start).is_some());
     }
     let segment_len = node.engine.options().segment_size;
+    let incomplete = log_start..gaps.last().map_or(log_start, |gap| gap.end);
     // A gap may end within a segment.
-    let start = gaps.last().map_or(log.start(), |gap| gap.end);
-    let start = Position::new(start.get().next_multiple_of(segment_len));
+    let start = Position::new(incomplete.end.get().next_multiple_of(segment_len));
     let state = node.state.lock();
     check_leads(&state)?;
     let member = state.member();
     let has_followers = state.options.min_followers > 0 && !log.acks().lacks_followers();
     let Membership { group_id, epochs, .. } = member;
-    Ok(Status { group_id, epochs, segment_len, start, has_followers })
+    Ok(Status { group_id, epochs, segment_len, start, incomplete, has_followers })
 }
 
 /// See [`Request::Read`].

@@ -4,6 +4,8 @@
 //! each as a length of 4 bytes and a value encoded by postcard. No request changes the role of a
 //! member of a group.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -16,7 +18,7 @@ use crate::replication::network::{Network, Stream};
 
 /// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ
 /// master does not take it for an acknowledgement.
-pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x06";
+pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x07";
 
 /// Bytes of the log in one response, unless its first record is longer.
 pub const FETCH_BYTES: u64 = 1 << 20;
@@ -65,8 +67,11 @@ pub struct Status {
     pub group_id: u64,
     pub epochs: Vec<Epoch>,
     pub segment_len: u64,
-    /// Start of the part of the log that a follower can get.
+    /// The first segment from which a follower can get all of the log.
     pub start: Position,
+    /// From the start of the log to the end of its last gap. Retention has not deleted these
+    /// records, although they are before `start`. Empty if there is no gap.
+    pub incomplete: Range<Position>,
     /// True if followers have joined the leader, and so agree with its log.
     pub has_followers: bool,
 }
@@ -124,6 +129,7 @@ impl Status {
     /// Checks the numbers of another node, so that calculations with them cannot overflow.
     fn check(&self) -> Result<()> {
         let is_valid = self.start <= Position::MAX_STORED
+            && (self.incomplete.start..=self.start).contains(&self.incomplete.end)
             && (4096..=i32::MAX as u64).contains(&self.segment_len)
             && self.start.get().is_multiple_of(self.segment_len)
             && !self.epochs.is_empty()

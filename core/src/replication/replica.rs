@@ -44,7 +44,8 @@ impl Replica {
     }
 
     /// Returns true if the node that the option `leader` names answers as a leader of the log at
-    /// `root`. One that has restarted with an empty disk cannot replace anything.
+    /// `root`. One that has restarted with an empty disk cannot replace anything, and one with gaps
+    /// may lack what a truncation would remove.
     pub fn reaches_leader(disk: &dyn Disk, root: &Path, options: &Options) -> bool {
         let Some(address) = options.source() else { return false };
         let Ok(member) = read_membership(disk, &private_dir(root).join(REPLICATION)) else {
@@ -53,7 +54,10 @@ impl Replica {
         let epochs = member.map(|member| member.epochs).unwrap_or_default();
         Network::new(options)
             .and_then(|network| Peer::connect(&network, &address)?.status())
-            .is_ok_and(|status| epochs.is_empty() || common_end(&epochs, &status.epochs).is_some())
+            .is_ok_and(|status| {
+                let is_related = epochs.is_empty() || common_end(&epochs, &status.epochs).is_some();
+                is_related && status.incomplete.is_empty()
+            })
     }
 
     /// Creates the replica without reading anything. `set_fenced` fences the log or lifts its

@@ -25,7 +25,7 @@ use super::{
 use crate::moments::Moment;
 
 /// Changes one bit of the body of the record at `position`.
-fn flip(machine: &Machine, position: Position) {
+pub fn flip(machine: &Machine, position: Position) {
     let base = position.get() / 4096 * 4096;
     let path = format!("{ROOT}/commitlog/{base:020}");
     machine.disk.flip(path.as_ref(), position.get() - base + 95, 1).unwrap();

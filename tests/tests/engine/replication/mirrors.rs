@@ -29,7 +29,7 @@ fn crash(machine: &Machine, store: &Store) -> Machine {
     crashed
 }
 
-fn without(machine: &Machine, dir: &Path) -> Arc<FaultDisk> {
+pub fn without(machine: &Machine, dir: &Path) -> Arc<FaultDisk> {
     let disk = Arc::new(FaultDisk::new(machine.disk.clone()));
     disk.set_conditions(Conditions { unmounted: Some(dir.into()), ..Conditions::default() });
     disk
@@ -183,33 +183,4 @@ fn a_leader_without_mirrors_continues_without_its_active_disk() {
         let refusal = opened.unwrap_err();
         assert_eq!((refusal.kind(), refusal.path()), (ErrorKind::Offline, Some(dir.as_path())));
     }
-}
-
-#[test]
-fn a_standby_keeps_the_messages_that_its_leader_has_lost_with_a_disk() {
-    let machines = pair().map(|machine| machine.on_three_disks("none"));
-    let [leader, standby] = machines;
-    let leader = leader.with(&[("min_followers", "0"), ("allow_offline", "true")]);
-    let stores = [&leader, &standby].map(Machine::open);
-    append(&stores[0], 0..100);
-    stores[0].flush().unwrap();
-    wait_for_copy(&stores[1], &stores[0]);
-    stores[1].close().unwrap();
-    let standby_end = stores[0].watermarks().unwrap().appended;
-    append(&stores[0], 100..300);
-    let active = active_directory(&stores[0]);
-    let segments = stores[0].segments().unwrap();
-    drop(stores);
-
-    // The disk has messages that the standby has, and some that it lacks.
-    let mut later = segments.iter().filter(|segment| standby_end < segment.base);
-    let dead = later.find(|segment| !segment.path.starts_with(&active)).unwrap();
-    let dead = dead.path.parent().unwrap();
-    assert!(segments.iter().any(|one| one.path.starts_with(dead) && one.base < standby_end));
-    let leader = leader.open_on(without(&leader, dead)).unwrap();
-    let standby = standby.open();
-    let end = leader.watermarks().unwrap().appended;
-    wait_for(&standby, |report| report.flushed == end);
-    let is_kept = standby.watermarks().unwrap().start < standby_end;
-    known_fault("lagging-standby-deletes-its-log", is_kept);
 }

@@ -4,6 +4,7 @@
 mod corrupt_records;
 mod failover_cost;
 mod forgotten;
+mod gaps;
 mod healing;
 mod journal;
 mod link;

@@ -4,12 +4,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::config::OnDamage;
-use spanlog::internal::disk::MemDisk;
+use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::{Message, Position, Store};
-use spanlog_tests::small_store::{ROOT, append, bare_options, open, options, try_append};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
+use spanlog_tests::small_store::{
+    ROOT, append, bare_options, forget_end, open, options, try_append,
+};
 
 use crate::known_faults::abandon;
 use crate::losses::{back_up, repair};
+
+const LIST: &str = "/store/.spanlog/losses";
 
 /// A closed store of 80 messages.
 struct Closed {
@@ -24,6 +29,15 @@ impl Closed {
         let positions = (0..80).map(|n| try_append(&store, n).unwrap().position).collect();
         store.close().unwrap();
         Self { disk, positions }
+    }
+
+    /// Returns a store that lists message `number` as lost.
+    fn with_loss(number: usize) -> Self {
+        let closed = Self::new();
+        closed.corrupt(number);
+        repair(&closed.disk, &bare_options());
+        open(&closed.disk, bare_options()).unwrap().close().unwrap();
+        closed
     }
 
     fn corrupt(&self, number: usize) {
@@ -81,10 +95,7 @@ fn only_the_fillers_before_the_end_stay_listed() {
 
 #[test]
 fn a_rewind_takes_later_fillers_off_the_list() {
-    let closed = Closed::new();
-    closed.corrupt(60);
-    repair(&closed.disk, &bare_options());
-    open(&closed.disk, bare_options()).unwrap().close().unwrap();
+    let closed = Closed::with_loss(60);
     Store::truncate_on(closed.disk.clone(), ROOT, &bare_options(), closed.positions[30]).unwrap();
     closed.check(&open(&closed.disk, bare_options()).unwrap(), &[]);
 }
@@ -110,4 +121,46 @@ fn a_loss_that_reaches_past_the_end_is_shortened() {
     // No new message takes an offset that is still listed.
     assert!(loss.queues[0].offsets.end <= try_append(&store, 40).unwrap().queue_offset);
     closed.check(&store, &[closed.positions[38]]);
+}
+
+#[test]
+fn a_list_that_is_unreadable_during_a_truncation_does_not_return() {
+    let closed = Closed::with_loss(60);
+    let disk = Arc::new(FaultDisk::new(closed.disk.clone()));
+    disk.fail_reads(Path::new(LIST));
+    Store::truncate_on(disk.clone(), ROOT, &bare_options(), closed.positions[30]).unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    for _ in 0..80 {
+        store.append(&Message::new("other", 0, &[0; 200])).unwrap();
+    }
+    store.close().unwrap();
+    closed.check(&open(&closed.disk, bare_options()).unwrap(), &[]);
+}
+
+#[test]
+fn nothing_is_appended_after_a_truncation_until_the_list_is_trimmed() {
+    let closed = Closed::with_loss(60);
+    let disk = Arc::new(FaultDisk::new(closed.disk.clone()));
+    // The file cannot be removed either.
+    disk.kill_disk(Path::new(LIST));
+    let end = closed.positions[30];
+    let error = Store::truncate_on(disk.clone(), ROOT, &bare_options(), end).unwrap_err();
+    assert_eq!(error.path(), Some(Path::new(LIST)));
+    assert_eq!(open(&disk, bare_options()).unwrap_err().path(), Some(Path::new(LIST)));
+    disk.set_conditions(Conditions::default());
+    closed.check(&open(&disk, bare_options()).unwrap(), &[]);
+}
+
+#[test]
+fn abandoning_the_end_of_a_truncated_log_takes_later_losses_off_the_list() {
+    let closed = Closed::with_loss(79);
+    // As if the process had ended between the truncation and the change of the list.
+    let list = closed.disk.read(Path::new(LIST)).unwrap().unwrap();
+    Store::truncate_on(closed.disk.clone(), ROOT, &bare_options(), closed.positions[5]).unwrap();
+    closed.disk.write(Path::new(LIST), &list);
+    forget_end(&closed.disk);
+
+    let store = abandon(&closed.disk, Path::new("/d0"));
+    assert!(store.watermarks().unwrap().appended < closed.positions[79]);
+    closed.check(&store, &[Position::ZERO]);
 }

@@ -15,7 +15,7 @@ use crate::engine::Engine;
 use crate::engine::background::{Checkpointer, write_metadata};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::segment::is_mirror;
-use crate::files::{LOSSES, is_unreadable, private_dir};
+use crate::files::{LOSSES, is_unreadable, private_dir, rebuilding_bad_files};
 use crate::index::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
 use crate::index::consume_queue::{ConsumeQueue, IndexEntry, backfill, backfill_end, restore};
 use crate::index::missing::KnownLosses;
@@ -125,6 +125,31 @@ impl<'a> LossList<'a> {
         }
         self.known.ranges = Some(Arc::new(ranges));
         Ok(())
+    }
+
+    /// Durably removes what lies after the end of the log. Requires: nothing was appended since a
+    /// truncation. Afterwards, such a range cannot be told from a loss among the new records.
+    ///
+    /// A file that cannot be read now may be readable later. So if the log `may_be_truncated`, such
+    /// a file is discarded, or else this fails.
+    pub(crate) fn trim(&mut self, may_be_truncated: bool) -> Result<()> {
+        let engine = self.engine;
+        if let Some(trimmed) = self.known.ranges.as_ref().and_then(|known| trimmed(engine, known)) {
+            self.known.ranges = Some(Arc::new(trimmed));
+            engine.losses.count_change();
+        }
+        let disk = engine.disk.as_ref();
+        let path = losses_path(engine);
+        let bytes = if may_be_truncated {
+            rebuilding_bad_files(disk, &engine.root, || disk.read(&path))?
+        } else {
+            disk.read(&path).unwrap_or_default()
+        };
+        let saved = bytes.and_then(|bytes| decode_losses(&bytes)).unwrap_or_default();
+        let Some(saved) = trimmed(engine, &saved) else { return Ok(()) };
+        // Not `save`: during an opening, the queues cannot describe the other ranges yet.
+        let bytes = encode_losses(&saved);
+        write_metadata(engine, || disk.replace(&path, &bytes))
     }
 
     /// Saves the lost messages durably, and reserves their offsets: a rebuild of the queues finds
@@ -314,24 +339,13 @@ fn add_filled(ranges: &mut Vec<MissingRange>, filled: Vec<MissingRange>) {
     }
 }
 
-/// Durably removes what lies after the end of a truncated log from the list. Requires: nothing was
-/// appended since. Afterwards, such a range cannot be told from a loss among the new records.
-pub(crate) fn trim_losses(engine: &Engine) -> Result<()> {
+/// Calls [`LossList::trim`] if the store writes, and knows the end of its log.
+pub(crate) fn trim_losses(engine: &Engine, may_be_truncated: bool) -> Result<()> {
     // The log of such a store may reach further than it shows.
     if engine.options.read_only || engine.log.status.is(LogState::EndMissing) {
         return Ok(());
     }
-    let mut list = LossList::lock(engine);
-    if let Some(trimmed) = list.known.ranges.as_ref().and_then(|known| trimmed(engine, known)) {
-        list.known.ranges = Some(Arc::new(trimmed));
-        engine.losses.count_change();
-    }
-    // The log does not depend on the list, so a file that cannot be read stops no opening.
-    let Ok(saved) = read_losses(engine) else { return Ok(()) };
-    let Some(saved) = trimmed(engine, &saved) else { return Ok(()) };
-    // Not `save`: during an opening, the queues cannot describe the other ranges yet.
-    let bytes = encode_losses(&saved);
-    write_metadata(engine, || engine.disk.replace(&losses_path(engine), &bytes))
+    LossList::lock(engine).trim(may_be_truncated)
 }
 
 /// Returns the parts of `ranges` before the end of the log, unless that is all of them.

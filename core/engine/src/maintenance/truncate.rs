@@ -39,7 +39,7 @@ pub fn truncate(engine: &Engine, end: Position) -> Result<()> {
     engine.queues.all().iter().for_each(|queue| queue.release_unindexed());
     drop(indexing);
     // The next call would find nothing to truncate, but an opening trims the list again.
-    trim_losses(engine).inspect_err(|_| log.status.poison("the list of losses is outdated"))
+    trim_losses(engine, true).inspect_err(|_| log.status.poison("the list of losses is outdated"))
 }
 
 impl Cleaner {

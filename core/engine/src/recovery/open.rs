@@ -600,7 +600,7 @@ impl Survey {
         if let Some(found) = mirrors {
             continue_mirrors(&engine, found, durable)?;
         }
-        prepare(&engine, stuck, unflushed_from)?;
+        prepare(&engine, stuck, unflushed_from, *is_whole)?;
         if !had_backfill {
             begin_backfill(&engine);
         }
@@ -894,8 +894,14 @@ fn continue_mirrors(engine: &Engine, found: FoundMirrors, durable: Position) -> 
 }
 
 /// Measures the disks, makes sure that the log can continue, and flushes records that may not be
-/// durable. A flush of those after `unflushed_from` may have failed without a trace.
-fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> Result<()> {
+/// durable. A flush of those after `unflushed_from` may have failed without a trace. `is_whole`
+/// is true if the store was closed cleanly, and nothing was truncated.
+fn prepare(
+    engine: &Engine,
+    stuck: Stuck,
+    unflushed_from: Option<Position>,
+    is_whole: bool,
+) -> Result<()> {
     let log = &engine.log;
     let is_read_only = log.status.is(LogState::ReadOnly);
     engine.directories.probe();
@@ -931,7 +937,8 @@ fn prepare(engine: &Engine, stuck: Stuck, unflushed_from: Option<Position>) -> R
         log::warn!("cannot give the last records a mirror yet: {error}");
     }
     forget_truncated(engine)?;
-    trim_losses(engine)?;
+    // An earlier process may have ended between a truncation and this step.
+    trim_losses(engine, !is_whole)?;
     give_up_torn(engine);
     if can_afford_skipped(engine) {
         load_damage(engine);

@@ -15,13 +15,14 @@ use spanlog::{
     CursorOptions, ErrorKind, Message, Position, QueueOffset, ReadLimits, Result, Store,
 };
 use spanlog_tests::fault_disk::FaultDisk;
-use spanlog_tests::small_store::{ROOT, TOPIC, append, check, try_append};
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, check, try_append};
 
 use super::healing::follow_with_power_failures;
 use super::{
     HANG_TIMEOUT, Machine, elect, elect_linked, follow, group, lead, log_from, report, start_write,
     suspend, trio, wait_for, wait_for_copy,
 };
+use crate::losses::repair;
 use crate::moments::{History, Moment};
 
 const SECOND: QueueOffset = QueueOffset::new(1);
@@ -370,4 +371,37 @@ fn the_cost_of_a_truncation_does_not_depend_on_the_length_of_the_log() {
         disk.total() - before
     });
     assert!(calls[1] < calls[0] + 150, "{calls:?}");
+}
+
+#[test]
+fn a_follower_takes_the_losses_among_its_truncated_records_off_the_list() {
+    let (machines, [leader, second, third], link) = trio(true);
+    append(&leader, 0..3);
+    wait_for_copy(&second, &leader);
+    wait_for_copy(&third, &leader);
+    let position = report(&leader).flushed;
+    link.set_stalled(true);
+    let waiting = start_write(&leader, |leader| keyed(leader, "secret"));
+    wait_for(&second, |report| report.flushed > position);
+    second.close().unwrap();
+    leader.close().unwrap();
+    waiting.join().unwrap().unwrap_err();
+    let segment = Path::new(ROOT).join("commitlog/00000000000000000000");
+    machines[1].disk.flip(&segment, position.get() + 90, 1).unwrap();
+    // A repair refuses a store that has this file.
+    let state = Path::new(ROOT).join(".spanlog/replication");
+    let bytes = machines[1].disk.read(&state).unwrap().unwrap();
+    machines[1].disk.remove(&state).unwrap();
+    repair(&machines[1].disk, &bare_options());
+    machines[1].disk.write(&state, &bytes);
+    let second = machines[1].open();
+    assert_eq!(second.losses().unwrap()[0].positions.start, position);
+    elect(&third, 2, &[&second]);
+    append(&third, 3..10);
+    wait_for_copy(&second, &third);
+    assert!(second.losses().unwrap().is_empty());
+    check(&second, 0..10);
+    let crashed = machines[1].crashed();
+    second.close().unwrap();
+    assert!(crashed.open().losses().unwrap().is_empty());
 }

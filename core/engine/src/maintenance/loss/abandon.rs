@@ -337,6 +337,8 @@ impl DirectoryRemoval<'_> {
         if !is_waiting || engine.directories.drives().offline().is_empty() {
             continue_after_loss(engine)?;
             if is_waiting {
+                // The opening could not, because it did not know the end of the log.
+                list.trim(true)?;
                 resume()?;
                 open_ceilings(engine, None)?;
                 engine.log.status.leave(LogState::EndMissing);

@@ -9,12 +9,13 @@ use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::read::KeyQuery;
 use spanlog::report::{Protection, Usage};
 use spanlog::{CursorOptions, ErrorKind, Message, Options, Store};
-use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
+use spanlog_tests::fault_disk::{Conditions, Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::known_faults::known_fault;
-use spanlog_tests::machine::Machine;
+use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::simulation::alarm;
 use spanlog_tests::small_store::{
-    NOW_MS, TOPIC, append, bare_options, check, files, numbers, open, open_at, options, survivors,
+    NOW_MS, ROOT, TOPIC, append, bare_options, check, files, numbers, open, open_at, options,
+    survivors, try_append,
 };
 
 use crate::active_disk::{active_directory, check_sound};
@@ -590,4 +591,92 @@ fn a_failed_file_whose_copy_has_vanished_survives_a_power_failure() {
 
     let machine = restarted(&machine, machine.mem.crash(&mut || false));
     check(&machine.open(bare_options()), 0..5);
+}
+
+/// Returns a store with mirrors and three durable messages, which needs space for each append.
+fn mirrored_on_sparse_files() -> (Machine, Store) {
+    let machine = Machine::default();
+    machine.disk.set_sparse(true);
+    let store = machine.open(options().redundancy(Redundancy::Mirror));
+    append(&store, 0..3);
+    store.flush().unwrap();
+    (machine, store)
+}
+
+/// Returns the directories without which a protected store of `count` messages would not open after
+/// a kill.
+fn needed_directories(machine: &Machine, store: &Store, count: u32) -> Vec<&'static str> {
+    assert_eq!(protection(store), Protection::Protected);
+    let mut needed = Vec::new();
+    for dir in DIRS {
+        let machine = restarted(machine, machine.mem.kill());
+        machine.mem.lose(Path::new(dir));
+        match Store::open_on(machine.disk, machine.clock, ROOT, bare_options()) {
+            Ok(store) => {
+                append(&store, count..count + 2);
+                check(&store, 0..count + 2);
+            }
+            Err(error) => {
+                assert_eq!(error.kind(), ErrorKind::Offline, "{error}");
+                needed.push(dir);
+            }
+        }
+    }
+    needed
+}
+
+/// Regression test: the saved watermarks named the file as failed until the next checkpoint.
+#[test]
+fn a_store_whose_segment_has_found_no_other_disk_needs_no_particular_one() {
+    let (machine, store) = mirrored_on_sparse_files();
+    let over_quota = DIRS.map(Into::into).into();
+    machine.disk.set_conditions(Conditions { over_quota, ..Conditions::default() });
+    assert_eq!(try_append(&store, 3).unwrap_err().kind(), ErrorKind::Full);
+    machine.end_faults();
+    append(&store, 3..5);
+    store.flush().unwrap();
+    assert_eq!(needed_directories(&machine, &store, 5), [""; 0]);
+}
+
+#[test]
+fn a_store_whose_move_has_lacked_a_descriptor_needs_no_particular_disk() {
+    let (machine, store) = mirrored_on_sparse_files();
+    let over_quota = vec![active_directory(&store)];
+    machine.disk.set_conditions(Conditions { over_quota, ..Conditions::default() });
+    let operation = Some(Operation::Create);
+    machine.disk.fail(Fault { operation, nth: 1, failure: Failure::Descriptor, persistent: true });
+    assert_eq!(try_append(&store, 3).unwrap_err().kind(), ErrorKind::Full);
+    machine.disk.heal();
+    machine.end_faults();
+    append(&store, 3..5);
+    store.flush().unwrap();
+    settle(&machine, &store);
+    run_background(&store);
+    let needed = needed_directories(&machine, &store, 5);
+    known_fault("crash-and-missing-disk-stop-appends", needed.is_empty());
+}
+
+/// Unlike the segment in which the log continues, it keeps its mark.
+#[test]
+fn a_finished_segment_whose_failover_was_interrupted_needs_no_particular_disk() {
+    for last_call in 1.. {
+        println!("the process ends at call {last_call}");
+        let machine = Machine::default();
+        let store = machine.open(options().redundancy(Redundancy::Mirror));
+        append(&store, 0..3);
+        store.flush().unwrap();
+        let failing = vec![active_directory(&store)];
+        let count = append_until(&store, 3, "/d1");
+        machine.disk.set_conditions(Conditions { failing, ..Conditions::default() });
+        machine.disk.fail_from(last_call);
+        let has_moved = store.flush().is_ok();
+
+        let machine = restarted(&machine, machine.mem.kill());
+        let store = machine.open(bare_options());
+        store.flush().unwrap();
+        assert_eq!(needed_directories(&machine, &store, count), [""; 0]);
+        if has_moved {
+            break;
+        }
+    }
 }

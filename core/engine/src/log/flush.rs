@@ -296,13 +296,17 @@ impl Flusher<'_> {
         extent: Extent<'_>,
         reason: MoveReason,
     ) -> Result<()> {
-        let outcome = fail_over(self.log, segment, extent, reason);
-        if let Err(error) = &outcome
-            && segment.is_moved()
-        {
-            self.log.status.poison(&format!("a flush failed: {error}"));
+        let log = self.log;
+        let Err(error) = fail_over(log, segment, extent, reason) else { return Ok(()) };
+        if segment.is_moved() {
+            log.status.poison(&format!("a flush failed: {error}"));
+        } else if log.saved.has_forgotten_failed.load(Ordering::Acquire) {
+            // With the mark, an opening would wait for any missing disk, which might have a copy.
+            if let Err(error) = log.save_watermarks(false) {
+                log::warn!("cannot record yet that the segment stays in its file: {error}");
+            }
         }
-        outcome
+        Err(error)
     }
 
     /// Moves the last segment to another directory if it cannot be opened for writing or if its

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::config::{DirectoryOptions, Role};
+use spanlog::config::{DirectoryOptions, OnDamage, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::{ErrorKind, Message, Options, Store};
@@ -15,6 +15,7 @@ use spanlog_tests::small_store::{
 
 use crate::active_disk::{active_directory, bring_back, check_whole};
 use crate::bridges::without;
+use crate::known_faults::abandon;
 
 const FIRST: &str = "00000000000000000000";
 
@@ -47,6 +48,38 @@ fn a_store_opens_although_its_log_ends_in_a_read_only_directory() {
     let read_only = DirectoryOptions::new(&first).role(Role::ReadOnly);
     let _store = open(&disk, bare_options().directory(read_only).adopt(true)).unwrap();
     check_continues_beside(&Arc::new(disk.crash(&mut || false)), &first, 1);
+}
+
+/// Regression test: it was refused because of an abandoned range, although the log does not
+/// continue after that while its end is missing.
+#[test]
+fn a_store_whose_end_is_missing_opens_although_its_records_stop_in_a_read_only_directory() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    store.flush().unwrap();
+    let first = Path::new("/d0").join(FIRST);
+    let unfinished = disk.read(&first).unwrap().unwrap();
+    append(&store, 3..20);
+    assert_eq!(active_directory(&store), Path::new("/d1"));
+    store.close().unwrap();
+    let store = abandon(&disk, Path::new("/d1"));
+    append(&store, 20..23);
+    let later = store.segments().unwrap().split_off(1);
+    store.close().unwrap();
+    // Only the queues show that the log has continued after the abandoned range.
+    later.iter().for_each(|segment| disk.remove(&segment.path).unwrap());
+    disk.remove(Path::new("/store/.spanlog/marks")).unwrap();
+    disk.write(&first, &unfinished);
+
+    let before = content(&disk, Path::new("/d0"));
+    let read_only = DirectoryOptions::new("/d0").role(Role::ReadOnly);
+    let options = bare_options().directory(read_only).directory("/d2").adopt(true);
+    let store = open(&disk, options.allow_offline(true).on_damage(OnDamage::Skip)).unwrap();
+    assert_eq!(survivors(&store).numbers, [0, 1, 2]);
+    assert_eq!(try_append(&store, 23).unwrap_err().kind(), ErrorKind::Offline);
+    store.close().unwrap();
+    assert!(content(&disk, Path::new("/d0")) == before, "a read-only directory has changed");
 }
 
 /// Returns a store with three messages, whose first segment has left the read-only `/d0`.

@@ -148,10 +148,11 @@ impl Survey {
         Ok(())
     }
 
-    /// Returns an error if the log ends in a read-only directory, which it cannot leave.
-    pub(crate) fn check_end(&self, end: Position) -> Result<()> {
+    /// Returns an error if the log ends in a read-only directory, which it cannot leave. If it
+    /// continues at `next_base`, the rest of its segment is filled before that could move.
+    pub(crate) fn check_end(&self, end: Position, next_base: Option<Position>) -> Result<()> {
         let has_writer = self.directories.all().iter().any(Directory::is_writer);
-        if has_writer && self.end_of_lost(end).is_none() {
+        if has_writer && next_base.is_none() {
             return Ok(());
         }
         let mut tail = self.snapshot.segments().iter().filter(|segment| end < segment.end());

@@ -812,7 +812,7 @@ impl Survey {
         report: &mut Recovery,
     ) -> Result<Stuck> {
         assert!(!self.options.read_only, "a read-only store saves nothing");
-        self.check_end(report.end)?;
+        self.check_end(report.end, next_base)?;
         let disk = Arc::clone(&self.disk);
         let directories = Arc::clone(&self.directories);
         // It may have new cuts.

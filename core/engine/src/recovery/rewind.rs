@@ -55,7 +55,7 @@ impl Survey {
     /// rest. After an interruption, the log is therefore valid and ends at or after `end`.
     fn truncate(mut self, end: Position) -> Result<()> {
         self.check_boundary(end)?;
-        self.check_end(end)?;
+        self.check_end(end, self.end_of_lost(end))?;
         self.directories.persist()?;
         void_mirrors(&self, end)?;
         let disk = &*self.disk.clone();

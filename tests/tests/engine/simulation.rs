@@ -8,7 +8,7 @@
 //! ```
 
 use spanlog_tests::fault_disk::SilentFault;
-use spanlog_tests::rounds::seeds;
+use spanlog_tests::rounds::{seeds, stride};
 use spanlog_tests::simulation::{Summary, simulate};
 
 /// Number of seeds in the suite `long`.
@@ -17,7 +17,7 @@ const FIXED_SEEDS: u64 = 300;
 /// Further seeds of every run. Each has a pair of an operation and a fault that those lack.
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
-/// Further seeds of every run. Each has found a fault that no other test shows.
+/// Further seeds of the suite `long`. Each has found a fault that no other test shows.
 const MENDED_SEEDS: [u64; 73] = [
     320,
     547,
@@ -100,7 +100,8 @@ const MAX_SEEDS: u64 = 3000;
 /// One test, because only all seeds together cover all pairs of operations and faults.
 #[test]
 fn all_guarantees_hold_for_all_operations_and_faults() {
-    let all = seeds(FIXED_SEEDS).chain(RARE_SEEDS).chain(MENDED_SEEDS);
+    let mended = MENDED_SEEDS.into_iter().step_by(stride(1));
+    let all = seeds(FIXED_SEEDS).chain(RARE_SEEDS).chain(mended);
     let summary = Summary::of(all, |seed| simulate(seed, None));
     println!("{}", summary.coverage);
     assert!(summary.violations.is_empty(), "{summary}");

@@ -272,8 +272,10 @@ fn status(node: &Node) -> Result<Status> {
     node.check_log()?;
     // The end is read first: an older list would lack a segment that was added since.
     let appended = log.appended();
+    let segments = log.snapshot();
+    // The start is read last: a segment that was deleted since would pass for a gap.
     let log_start = log.start();
-    let mut gaps = log.snapshot().gaps_in(log_start..appended);
+    let mut gaps = segments.gaps_in(log_start..appended);
     if node.options().group.is_some() {
         // The others are healed, perhaps from the follower that would delete its log otherwise.
         gaps.retain(|gap| log.reader().lost_range(gap.start).is_some());

@@ -56,7 +56,11 @@ impl Replica {
             .and_then(|network| Peer::connect(&network, &address)?.status())
             .is_ok_and(|status| {
                 let is_related = epochs.is_empty() || common_end(&epochs, &status.epochs).is_some();
-                is_related && status.incomplete.is_empty()
+                let has_gaps = !status.incomplete.is_empty();
+                if is_related && has_gaps {
+                    log::error!("the leader has gaps, so it cannot replace the damaged records");
+                }
+                is_related && !has_gaps
             })
     }
 

@@ -140,9 +140,11 @@ static enum room measure(const struct storage *storage) {
 }
 
 bool storage_accepts(struct storage *storage, size_t bytes) {
-    // The thread can be busy while a publisher takes the room for copies.
+    // The thread can be busy while a publisher takes the room for copies. Measuring may wait for a
+    // disk, so it is left to the thread for longer if there is much room.
     uint64_t end = storage->messages.end;
-    if (end / storage->segment_size > storage->measured_end / storage->segment_size) {
+    uint64_t begun = end / storage->segment_size - storage->measured_end / storage->segment_size;
+    if (begun > (storage->room == ROOM_MUCH ? SEGMENTS_PER_TRIM : 0)) {
         storage->room = measure(storage);
         storage->measured_end = end;
     }
@@ -298,7 +300,9 @@ static void pass_table_copies(struct storage *storage) {
 /** Deletes the oldest segments if that is possible and worthwhile. Returns true if it has. */
 static bool reclaim(struct storage *storage) {
     spanlog_store *store = storage->store;
+    storage_lock(storage);
     uint64_t segments = storage->room == ROOM_MUCH ? SEGMENTS_PER_TRIM : 1;
+    pthread_mutex_unlock(&storage->lock);
     storage->goal = storage->start + segments * storage->segment_size;
     while (messages_read(store, &storage->front_offset, pass, storage) == SPANLOG_STATUS_OK) {}
     pass_table_copies(storage);

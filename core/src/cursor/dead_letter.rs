@@ -142,6 +142,8 @@ impl Member {
             // After an error, the next save has this change as well.
             if last.stage != Stage::Dead
                 && let Err(error) = self.leave_unwritten(lease, reason)
+                // A move that has only failed to save the cursor has finished the job.
+                && error.kind() != ErrorKind::LeaseLost
             {
                 failure = Some(error);
             }

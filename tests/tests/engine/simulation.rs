@@ -18,7 +18,7 @@ const FIXED_SEEDS: u64 = 300;
 const RARE_SEEDS: [u64; 2] = [321, 492];
 
 /// Further seeds of the suite `long`. Each has found a fault that no other test shows.
-const MENDED_SEEDS: [u64; 73] = [
+const MENDED_SEEDS: [u64; 74] = [
     320,
     547,
     549,
@@ -60,6 +60,7 @@ const MENDED_SEEDS: [u64; 73] = [
     374_127_483_676,
     374_127_484_564,
     440_683_955_468,
+    550_254_461_563,
     569_719_391_059,
     593_396_463_050,
     597_471_072_448,

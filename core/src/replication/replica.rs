@@ -45,7 +45,8 @@ impl Replica {
 
     /// Returns true if the node that the option `leader` names answers as a leader of the log at
     /// `root`. One that has restarted with an empty disk cannot replace anything, and one with gaps
-    /// may lack what a truncation would remove.
+    /// may lack what a truncation would remove. So may one whose gaps precede the known damage: a
+    /// truncating opening can read more of the log, and stop at an earlier record.
     pub fn reaches_leader(disk: &dyn Disk, root: &Path, options: &Options) -> bool {
         let Some(address) = options.source() else { return false };
         let Ok(member) = read_membership(disk, &private_dir(root).join(REPLICATION)) else {

@@ -141,10 +141,12 @@ static enum room measure(const struct storage *storage) {
 
 bool storage_accepts(struct storage *storage, size_t bytes) {
     // The thread can be busy while a publisher takes the room for copies. Measuring may wait for a
-    // disk, so it is left to the thread for longer if there is much room.
+    // disk, so it is left to the thread for longer if there is much room. Other thresholds than the
+    // default ones may be close together.
+    bool has_margin = storage->room == ROOM_MUCH && storage->has_default_force;
     uint64_t end = storage->messages.end;
     uint64_t begun = end / storage->segment_size - storage->measured_end / storage->segment_size;
-    if (begun > (storage->room == ROOM_MUCH ? SEGMENTS_PER_TRIM : 0)) {
+    if (begun > (has_margin ? SEGMENTS_PER_TRIM : 0)) {
         storage->room = measure(storage);
         storage->measured_end = end;
     }

@@ -131,7 +131,7 @@ impl<'a> LossList<'a> {
     /// truncation. Afterwards, such a range cannot be told from a loss among the new records.
     ///
     /// A file that cannot be read now may be readable later. So if the log `may_be_truncated`, such
-    /// a file is discarded, or else this fails.
+    /// a file is replaced by the list in memory or discarded, or else this fails.
     pub(crate) fn trim(&mut self, may_be_truncated: bool) -> Result<()> {
         let engine = self.engine;
         if let Some(trimmed) = self.known.ranges.as_ref().and_then(|known| trimmed(engine, known)) {
@@ -140,15 +140,17 @@ impl<'a> LossList<'a> {
         }
         let disk = engine.disk.as_ref();
         let path = losses_path(engine);
-        let bytes = if may_be_truncated {
-            rebuilding_bad_files(disk, &engine.root, || disk.read(&path))?
-        } else {
-            disk.read(&path).unwrap_or_default()
+        let ranges = match (disk.read(&path), &self.known.ranges) {
+            (Ok(bytes), _) => trimmed_file(engine, bytes),
+            (Err(_), _) if !may_be_truncated => None,
+            (Err(_), Some(known)) if !known.is_empty() => Some(known.to_vec()),
+            (Err(_), _) => {
+                trimmed_file(engine, rebuilding_bad_files(disk, &engine.root, || disk.read(&path))?)
+            }
         };
-        let saved = bytes.and_then(|bytes| decode_losses(&bytes)).unwrap_or_default();
-        let Some(saved) = trimmed(engine, &saved) else { return Ok(()) };
+        let Some(ranges) = ranges else { return Ok(()) };
         // Not `save`: during an opening, the queues cannot describe the other ranges yet.
-        let bytes = encode_losses(&saved);
+        let bytes = encode_losses(&ranges);
         write_metadata(engine, || disk.replace(&path, &bytes))
     }
 
@@ -346,6 +348,11 @@ pub(crate) fn trim_losses(engine: &Engine, may_be_truncated: bool) -> Result<()>
         return Ok(());
     }
     LossList::lock(engine).trim(may_be_truncated)
+}
+
+/// Like [`trimmed`], for the content of the file.
+fn trimmed_file(engine: &Engine, bytes: Option<Vec<u8>>) -> Option<Vec<MissingRange>> {
+    trimmed(engine, &decode_losses(&bytes?)?)
 }
 
 /// Returns the parts of `ranges` before the end of the log, unless that is all of them.

@@ -373,10 +373,24 @@ fn the_cost_of_a_truncation_does_not_depend_on_the_length_of_the_log() {
     assert!(calls[1] < calls[0] + 150, "{calls:?}");
 }
 
-#[test]
-fn a_follower_takes_the_losses_among_its_truncated_records_off_the_list() {
+/// Replaces a record of a closed node by a filler.
+fn lose_record(machine: &Machine, position: Position) {
+    let segment = Path::new(ROOT).join("commitlog/00000000000000000000");
+    machine.disk.flip(&segment, position.get() + 90, 1).unwrap();
+    // A repair refuses a store that has this file.
+    let state = Path::new(ROOT).join(".spanlog/replication");
+    let bytes = machine.disk.read(&state).unwrap().unwrap();
+    machine.disk.remove(&state).unwrap();
+    repair(&machine.disk, &bare_options());
+    machine.disk.write(&state, &bytes);
+}
+
+/// Returns a closed group with three messages, and the positions of the first one and of a fourth
+/// that its last node lacks.
+fn group_with_unacknowledged_record() -> ([Machine; 3], [Position; 2]) {
     let (machines, [leader, second, third], link) = trio(true);
-    append(&leader, 0..3);
+    let first = try_append(&leader, 0).unwrap().position;
+    append(&leader, 1..3);
     wait_for_copy(&second, &leader);
     wait_for_copy(&third, &leader);
     let position = report(&leader).flushed;
@@ -386,15 +400,16 @@ fn a_follower_takes_the_losses_among_its_truncated_records_off_the_list() {
     second.close().unwrap();
     leader.close().unwrap();
     waiting.join().unwrap().unwrap_err();
-    let segment = Path::new(ROOT).join("commitlog/00000000000000000000");
-    machines[1].disk.flip(&segment, position.get() + 90, 1).unwrap();
-    // A repair refuses a store that has this file.
-    let state = Path::new(ROOT).join(".spanlog/replication");
-    let bytes = machines[1].disk.read(&state).unwrap().unwrap();
-    machines[1].disk.remove(&state).unwrap();
-    repair(&machines[1].disk, &bare_options());
-    machines[1].disk.write(&state, &bytes);
+    third.close().unwrap();
+    (machines, [first, position])
+}
+
+#[test]
+fn a_follower_takes_the_losses_among_its_truncated_records_off_the_list() {
+    let (machines, [_, position]) = group_with_unacknowledged_record();
+    lose_record(&machines[1], position);
     let second = machines[1].open();
+    let third = machines[2].open();
     assert_eq!(second.losses().unwrap()[0].positions.start, position);
     elect(&third, 2, &[&second]);
     append(&third, 3..10);
@@ -404,4 +419,22 @@ fn a_follower_takes_the_losses_among_its_truncated_records_off_the_list() {
     let crashed = machines[1].crashed();
     second.close().unwrap();
     assert!(crashed.open().losses().unwrap().is_empty());
+}
+
+#[test]
+fn a_follower_keeps_its_earlier_losses_if_their_list_is_unreadable_during_a_truncation() {
+    let (machines, [first, _]) = group_with_unacknowledged_record();
+    // No node can supply the record.
+    lose_record(&machines[1], first);
+    lose_record(&machines[2], first);
+    let disk = Arc::new(FaultDisk::new(machines[1].disk.clone()));
+    let second = machines[1].open_on(disk.clone()).unwrap();
+    let third = machines[2].open();
+    let losses = second.losses().unwrap();
+    assert_eq!(losses[0].positions.start, first);
+    disk.fail_reads(&Path::new(ROOT).join(".spanlog/losses"));
+    lead(&third, 2, &[&second]);
+    follow(&second, 2, &third);
+    wait_for(&second, |report| report.log_epoch == 2);
+    assert_eq!(machines[1].crashed().open_read_only().losses().unwrap(), losses);
 }

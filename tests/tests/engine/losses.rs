@@ -142,7 +142,7 @@ fn cursor(store: &Store) -> Cursor {
     store.cursor(TOPIC, "workers", CursorOptions::new()).unwrap()
 }
 
-fn verify(disk: &Arc<MemDisk>) -> Verification {
+pub fn verify(disk: &Arc<MemDisk>) -> Verification {
     let mut verification =
         Verification::on(disk.clone(), fixed_clock(), ROOT, &bare_options()).unwrap();
     verification.run().unwrap();

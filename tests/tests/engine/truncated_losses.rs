@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use spanlog::config::OnDamage;
 use spanlog::internal::disk::{Disk, MemDisk};
+use spanlog::report::SegmentReport;
 use spanlog::{Message, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{
-    ROOT, append, bare_options, forget_end, open, options, try_append,
+    ROOT, append, bare_options, forget_end, numbers, open, options, try_append,
 };
 
+use crate::active_disk::active_directory;
 use crate::known_faults::abandon;
-use crate::losses::{back_up, repair};
+use crate::losses::{back_up, repair, verify};
 
 const LIST: &str = "/store/.spanlog/losses";
 
@@ -163,4 +165,110 @@ fn abandoning_the_end_of_a_truncated_log_takes_later_losses_off_the_list() {
     let store = abandon(&closed.disk, Path::new("/d0"));
     assert!(store.watermarks().unwrap().appended < closed.positions[79]);
     closed.check(&store, &[Position::ZERO]);
+}
+
+/// Returns a store with `count` messages and a backup. It has abandoned the directory of its last
+/// segment, which had only a message of another topic.
+fn with_abandoned_end(count: u32) -> Closed {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    let positions = (0..count).map(|n| try_append(&store, n).unwrap().position).collect();
+    let last = active_directory(&store);
+    while active_directory(&store) == last {
+        store.append(&Message::new("other", 0, &[0; 200])).unwrap();
+    }
+    back_up(&disk, &store, "/backup");
+    let active = active_directory(&store);
+    store.close().unwrap();
+    abandon(&disk, &active).close().unwrap();
+    Closed { disk, positions }
+}
+
+/// Checks that a store with the messages below 3 takes those from 99 on, and returns it.
+fn check_appends(disk: &Arc<MemDisk>) -> Store {
+    let store = open(disk, bare_options()).unwrap();
+    append(&store, 99..105);
+    assert_eq!(numbers(&store, 0).unwrap(), [0, 99, 102]);
+    store
+}
+
+/// Also checks that a restore puts no old message in the place of a new one.
+fn check_continuation(disk: &Arc<MemDisk>) {
+    let store = check_appends(disk);
+    store.restore("/backup").unwrap();
+    let restored = numbers(&store, 0).unwrap();
+    assert!(restored.is_sorted() && restored.ends_with(&[99, 102]), "{restored:?}");
+    store.close().unwrap();
+    verify(disk);
+}
+
+#[test]
+fn a_log_that_is_truncated_before_an_abandoned_range_accepts_appends() {
+    // With more messages, the truncation also deletes a whole segment before that range.
+    for (count, is_damaged) in [(10, true), (20, false)] {
+        let closed = with_abandoned_end(count);
+        if is_damaged {
+            closed.corrupt(3);
+            closed.disk.lose(Path::new("/store/.spanlog/queues"));
+        }
+        let truncate = |disk: &Arc<FaultDisk>| {
+            if is_damaged {
+                return open(disk, bare_options().on_damage(OnDamage::Truncate))?.close();
+            }
+            Store::truncate_on(disk.clone(), ROOT, &bare_options(), closed.positions[3])
+        };
+        // The process ends at each change in turn.
+        let mut last_changes = None;
+        for nth in 1.. {
+            let memory = Arc::new(closed.disk.kill());
+            let disk = Arc::new(FaultDisk::new(memory.clone()));
+            disk.fail_from(nth);
+            let outcome = truncate(&disk);
+            if disk.fired().is_empty() {
+                outcome.unwrap();
+                check_continuation(&memory);
+                break;
+            }
+            if last_changes.replace(disk.changes()) != Some(disk.changes()) {
+                let memory = Arc::new(memory.kill());
+                truncate(&Arc::new(FaultDisk::new(memory.clone()))).unwrap();
+                check_continuation(&memory);
+            }
+        }
+    }
+}
+
+/// Returns a store whose fourth segment is abandoned. Recovery finds the first one corrupt.
+fn with_abandoned_segment() -> (Closed, Vec<SegmentReport>) {
+    let closed = Closed::new();
+    let segments = open(&closed.disk, bare_options()).unwrap().segments().unwrap();
+    closed.disk.remove(&segments[3].path).unwrap();
+    repair(&closed.disk, &bare_options());
+    closed.corrupt(3);
+    closed.disk.lose(Path::new("/store/.spanlog/queues"));
+    (closed, segments)
+}
+
+#[test]
+fn a_log_that_is_truncated_long_before_an_abandoned_segment_opens_again() {
+    let (closed, segments) = with_abandoned_segment();
+    let store = open(&closed.disk, bare_options().on_damage(OnDamage::Truncate)).unwrap();
+    assert_eq!(store.recovery().end, segments[4].base);
+    store.close().unwrap();
+    check_appends(&closed.disk).close().unwrap();
+    verify(&closed.disk);
+}
+
+/// Its records would return at the next opening.
+#[test]
+fn a_log_does_not_continue_after_a_loss_while_a_truncated_segment_cannot_be_removed() {
+    let (closed, segments) = with_abandoned_segment();
+    let disk = Arc::new(FaultDisk::new(closed.disk.clone()));
+    let foreign = segments[1].path.parent().map(Path::to_owned);
+    disk.set_conditions(Conditions { foreign, ..Conditions::default() });
+    let options = bare_options().on_damage(OnDamage::Truncate);
+    let error = open(&disk, options.clone()).unwrap_err();
+    assert_eq!(error.path(), Some(&*segments[1].path));
+    open(&closed.disk, options).unwrap().close().unwrap();
+    check_appends(&closed.disk);
 }

@@ -4,11 +4,13 @@
 //! directory, the store accepts no appends and keeps the saved watermarks of the end. Once that
 //! directory is abandoned, the log continues after everything that it may have contained.
 
+use std::slice;
+
 use crate::base::offsets::Position;
-use crate::directory::Inventory;
 use crate::directory::retention::Directory;
+use crate::directory::{Inventory, is_lost};
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::fill;
+use crate::log::{Stuck, fill};
 use crate::options::OnDamage;
 use crate::recovery::scan::Recovery;
 use crate::recovery::survey::{Gaps, Survey, awaits_files, fetches_gaps};
@@ -163,6 +165,36 @@ impl Survey {
                     another role for it and the option adopt, or open it read-only";
         Err(Error::new(ErrorKind::Invalid, text).at(last.path()).with_offset(end.get()))
     }
+}
+
+/// Returns where a log that is expected to reach `expected` continues after an abandoned range
+/// that ends at `lost_end`. A truncation may have deleted segments before that range, and the
+/// one in which it ends. They are abandoned too, because nothing else would explain the gap.
+///
+/// # Errors
+/// `Io` if one of them is `stuck`. No new segment would take precedence over its file.
+pub(super) fn abandon_truncated(
+    survey: &mut Survey,
+    expected: Position,
+    lost_end: Position,
+    stuck: &Stuck,
+) -> Result<Position> {
+    if let Some(segment) = stuck.later.iter().find(|segment| segment.base() < lost_end) {
+        let error = Error::new(ErrorKind::Io, "cannot remove a segment after the end of the log");
+        return Err(error.at(segment.path()));
+    }
+    if expected > lost_end {
+        return Ok(lost_end);
+    }
+    let segment_len = survey.directories.segment_len();
+    let base = lost_end.get().next_multiple_of(segment_len);
+    let skipped = expected.get().next_multiple_of(segment_len).min(lost_end.get())..base;
+    if !skipped.is_empty() && !is_lost(&survey.lost, &skipped) {
+        let change = survey.directories.begin_change()?;
+        change.save_registry(|registry| registry.add_lost(slice::from_ref(&skipped)))?;
+        survey.lost = survey.directories.registry().lost;
+    }
+    Ok(Position::new(base))
 }
 
 /// Returns the end of a read-only log whose records stop at `scanned`. That is where the writer

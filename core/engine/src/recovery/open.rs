@@ -13,7 +13,7 @@ use super::bad_queues::begin_rebuild;
 use super::broker::adopt_queues;
 use super::gaps::{allow_gaps, end_at_unknown_gap, index_until_gap, settle_end};
 use super::kept::KeptDamage;
-use super::log_end::{end_before_missing, end_for_reader};
+use super::log_end::{abandon_truncated, end_before_missing, end_for_reader};
 use super::mirrors::{complete_from_mirrors, replace_bad_files};
 use super::new_root::restore_checkpoint;
 use super::offsets::former_starts;
@@ -534,6 +534,10 @@ impl Survey {
         } else {
             self.save(*is_whole, is_changed, next_base, &mut report)?
         };
+        if let Some(lost_end) = next_base.filter(|_| !self.options.read_only) {
+            let base = abandon_truncated(&mut self, expected, lost_end, &stuck)?;
+            self.continue_at(base, &mut report)?;
+        }
         self.follow_start(start, &report)?;
 
         // Open the parts of the engine.
@@ -802,7 +806,7 @@ impl Survey {
 
     /// Saves the result of recovery. After a crash at any point, the next open completes it.
     /// `is_whole` is true if the store was closed cleanly and there is nothing to truncate. Unless
-    /// it `is_changed` in any way, it still counts as closed afterwards. The log continues at
+    /// it `is_changed` in any way, it still counts as closed afterwards. The log will continue at
     /// `next_base`, if its end was abandoned.
     fn save(
         &mut self,
@@ -840,9 +844,6 @@ impl Survey {
         }
         if is_changed {
             mark_open(disk.as_ref(), &directories, &self.abort_path())?;
-        }
-        if let Some(base) = next_base {
-            self.continue_at(base, report)?;
         }
         Ok(stuck)
     }

@@ -4,19 +4,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::config::{OnDamage, Placement};
+use spanlog::config::Placement;
 use spanlog::embedding::Task;
 use spanlog::internal::disk::MemDisk;
 use spanlog::read::KeyQuery;
-use spanlog::{ErrorKind, Message, Options, QueueOffset, ReadLimits, Store};
+use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, Operation};
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
 use spanlog_tests::small_store::{
-    NOW_MS, ROOT, TOPIC, bare_options, files, open, open_at, options, try_append,
+    NOW_MS, ROOT, TOPIC, bare_options, files, open, open_at, options,
 };
 
-use super::{abandon, active_directory, with_id};
+use super::{active_directory, with_id};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const DAY_MS: i64 = 24 * 3600 * 1000;
@@ -97,35 +97,4 @@ fn expired_messages_stay_hidden_from_readers_of_a_full_disk() {
     machine.disk.fail(Fault { operation, nth: 2, failure: Failure::Full, persistent: true });
     store.delete_topic("first", false).unwrap();
     known_fault("full-disk-shows-expired-messages", is_hidden());
-}
-
-#[test]
-fn a_log_that_is_truncated_before_an_abandoned_range_accepts_appends() {
-    for is_damaged in [false, true] {
-        let disk = Arc::new(MemDisk::new());
-        let store = open(&disk, options()).unwrap();
-        let positions: Vec<_> = (0..20).map(|n| try_append(&store, n).unwrap().position).collect();
-        let active = active_directory(&store);
-        store.close().unwrap();
-        // The log continues in the same segment, whose first records are lost.
-        abandon(&disk, &active).close().unwrap();
-
-        let end = positions[3];
-        let mut options = bare_options();
-        if is_damaged {
-            disk.flip(Path::new("/d0/00000000000000000000"), end.get() + 100, 0x10).unwrap();
-            // Otherwise recovery would not read the record.
-            disk.lose(Path::new("/store/.spanlog/queues"));
-            options = options.on_damage(OnDamage::Truncate);
-        } else {
-            Store::truncate_on(disk.clone(), ROOT, &options, end).unwrap();
-        }
-        for options in [options, bare_options()] {
-            let store = open(&disk, options).unwrap();
-            let refusal = try_append(&store, 20).err();
-            assert!(refusal.iter().all(|error| error.kind() == ErrorKind::Offline), "{refusal:?}");
-            store.close().unwrap();
-            known_fault("truncation-before-a-loss-stops-appends", refusal.is_none());
-        }
-    }
 }

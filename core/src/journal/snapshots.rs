@@ -122,7 +122,8 @@ impl Snapshots {
     /// Also writes to a full store, if that has room for what the deletion will give back.
     fn attempt_before_deletion(&self, write: impl FnOnce() -> Result<()>) {
         let engine = &self.journal.engine;
-        if keeps_snapshots(engine)
+        if !engine.options().read_only
+            && keeps_snapshots(engine)
             && (!engine.is_full() || engine.directories().has_spare_segment())
             && let Err(error) = engine.log().admit(Purpose::Changes).and_then(|()| write())
         {

@@ -345,7 +345,9 @@ fn chaos(step: &Step) -> Result<()> {
     step.sh.change_dir("tests/cluster");
     // The long tests run side by side, and the log shows the times that they have measured.
     let options = ["--dist=loadgroup", "-rP"];
-    parallel_pytest(step, "3", &[&options[..], &ETCD_TESTS].concat())
+    // `make stress` limits the time of a failover, and each group keeps a core busy.
+    let is_stress = step.sh.var("SPANLOG_ROUNDS").is_ok();
+    parallel_pytest(step, if is_stress { "2" } else { "3" }, &[&options[..], &ETCD_TESTS].concat())
 }
 
 fn cluster(step: &Step) -> Result<()> {

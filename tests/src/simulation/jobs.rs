@@ -152,10 +152,12 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
     world.model.has_unsaved_jobs = world.may_be_full();
     note_unreadable_jobs(world);
     let outcome = worker(world, process).cursor.poll(LIMITS, Duration::ZERO);
-    // A frozen root refuses the changes of a poll, as a full one does. A poll that has only moved
-    // dead letters does not fail for that.
-    let has_jobs = outcome.as_ref().is_ok_and(|delivery| !delivery.is_empty());
-    world.model.has_unsaved_jobs |= !has_jobs && world.scheduler.is_frozen(&world.root);
+    // A frozen root refuses the changes of a poll, as a full one does.
+    let is_frozen = world.scheduler.is_frozen(&world.root);
+    world.model.has_unsaved_jobs |= outcome.is_err() && is_frozen;
+    // A poll that has only moved dead letters does not fail for that.
+    let is_empty = outcome.as_ref().is_ok_and(|delivery| delivery.is_empty());
+    world.model.has_unsaved_deaths = is_empty && is_frozen;
     world.update_deadlines();
     if outcome.as_ref().map_or(true, |delivery| !delivery.failures().is_empty()) {
         // A poll that fails can use up an attempt.

@@ -247,6 +247,8 @@ pub struct Model {
     pub has_unwritten_letters: bool,
     /// True if a fault may have kept the owner from saving the cursor. The next poll saves it.
     pub has_unsaved_jobs: bool,
+    /// True if the saved cursor may still have jobs that a poll has found dead or expired.
+    pub has_unsaved_deaths: bool,
     /// The topics that a call has tried to delete.
     pub deleted_topics: BTreeSet<&'static str>,
 }

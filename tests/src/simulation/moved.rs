@@ -117,6 +117,7 @@ impl Held {
 pub fn keeping_jobs(world: &mut World, operation: fn(&mut World) -> Checked) -> Checked {
     let before = Jobs.require("list the jobs", Held::of(world))?;
     let was_unsaved = world.model.has_unsaved_jobs;
+    let had_unsaved_deaths = world.model.has_unsaved_deaths;
     let outcome = operation(world);
     if before.jobs.is_empty() && before.letters.is_empty() {
         return outcome;
@@ -128,7 +129,12 @@ pub fn keeping_jobs(world: &mut World, operation: fn(&mut World) -> Checked) -> 
     for job in &before.jobs {
         let message = &world.model.messages[number(job)];
         let found = after.jobs.iter().find(|other| is_same(job, other));
-        let is_needed = is_saved || is_original(message, job) && is_open(world, message);
+        let mut letters = before.letters.iter().chain(&after.letters);
+        let has_letter = letters.any(|letter| number(letter) == number(job));
+        // A cursor without dead letters drops a job after its time to live.
+        let has_died = had_unsaved_deaths && (has_letter || message.was_late);
+        let is_needed =
+            is_saved && !has_died || is_original(message, job) && is_open(world, message);
         ensure!(Jobs, found.is_some() || !is_needed, "the job is deleted: {job:?}");
         let has_attempts = found.is_none_or(|found| found.attempts == job.attempts);
         ensure!(Jobs, has_attempts || !is_saved, "{job:?} has become {found:?}");

@@ -413,6 +413,7 @@ impl World {
         self.model.durable = watermarks.flushed.get();
         self.opened_end = end;
         self.model.has_unsaved_jobs = false;
+        self.model.has_unsaved_deaths = false;
         self.model.has_refused_cursor = false;
         self.learn_options()?;
         // Opening has made them durable.

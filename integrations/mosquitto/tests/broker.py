@@ -1,6 +1,7 @@
 """Runs the Mosquitto of MOSQUITTO_HOME with the plugin MOSQUITTO_PLUGIN."""
 
 import contextlib
+import ctypes
 import getpass
 import itertools
 import json
@@ -14,6 +15,10 @@ PLUGIN = os.environ["MOSQUITTO_PLUGIN"]
 
 # Only ends a test that hangs.
 HANG_SECONDS = 300
+
+# From <sys/ptrace.h> and <sys/wait.h>.
+PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
+WAIT_FOR_THREADS = 0x40000000
 
 NUMBERS = itertools.count()
 
@@ -29,6 +34,12 @@ def fill(disk):
     with open(disk / "ballast", "wb", buffering=0) as file, contextlib.suppress(OSError):
         while True:
             file.write(bytes(4096))
+
+
+def ptrace(request, thread):
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.ptrace(request, thread, None, None) != 0:
+        raise OSError(ctypes.get_errno(), "ptrace")
 
 
 class Broker:
@@ -88,6 +99,34 @@ class Broker:
     def crash_and_restart(self):
         self.kill()
         self.start()
+
+    def unnamed_threads(self):
+        """Returns those with the name of the main thread. The store names its own threads."""
+        pid = self.process.pid
+        name = Path(f"/proc/{pid}/comm").read_text()
+        threads = []
+        for task in Path(f"/proc/{pid}/task").iterdir():
+            # It may have ended.
+            with contextlib.suppress(OSError):
+                if int(task.name) != pid and (task / "comm").read_text() == name:
+                    threads.append(int(task.name))
+        return threads
+
+    @contextlib.contextmanager
+    def without_plugin_thread(self):
+        """Stops the thread of an idle plugin."""
+        wait_for(lambda: len(self.unnamed_threads()) == 1)
+        # The store may have started another one since.
+        thread = min(self.unnamed_threads())
+        # It holds no lock while it waits for work.
+        wait_for(lambda: "futex" in Path(f"/proc/{thread}/wchan").read_text())
+        ptrace(PTRACE_SEIZE, thread)
+        ptrace(PTRACE_INTERRUPT, thread)
+        os.waitpid(thread, WAIT_FOR_THREADS)
+        try:
+            yield
+        finally:
+            ptrace(PTRACE_DETACH, thread)
 
     def segments(self):
         return sorted((self.root / "commitlog").glob("0*"))

@@ -83,6 +83,20 @@ def test_a_disk_keeps_room_for_copies(broker, mount, sizes, least):
     assert retained(broker) == lamps
 
 
+# A plugin that measured only after several segments could meet one of these thresholds by chance.
+@pytest.mark.parametrize("force", [60, 62])
+def test_a_publisher_stops_at_a_custom_threshold_although_the_thread_is_busy(broker, mount, force):
+    disk = mount("disk", "100m")
+    broker.settings += [f"plugin_opt_directory {disk}/segments", "plugin_opt_segment_size 1MiB"]
+    broker.start(f"plugin_opt_thresholds clean:{force + 1}MiB,force:{force}MiB,refuse:20MiB")
+    with broker.without_plugin_thread():
+        create_session(broker, "worker", "jobs")
+        sent = publish_until_refused(broker, V5, 100_000)
+        assert shutil.disk_usage(disk).free >= (force - 2) << 20
+    assert len(sent) > 250
+    assert receive(broker, len(sent)) == sent
+
+
 def test_a_message_that_no_segment_can_hold_does_not_keep_a_disk_full(broker, mount):
     disk = mount("disk", "48m")
     settings = ["plugin_opt_segment_size 1MiB", "queue_qos0_messages true"]

@@ -2,13 +2,14 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::Message;
 use spanlog::internal::disk::MemDisk;
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::known_faults::known_fault;
 use spanlog_tests::machine::Machine;
-use spanlog_tests::small_store::{ROOT, append, bare_options, open, options};
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, open, options};
 
 use crate::journal_rewrites::returns_beside;
 
@@ -36,4 +37,23 @@ fn a_bad_queue_does_not_make_a_store_without_one_disk_read_its_log() {
     machine.mem.lose(&Path::new(ROOT).join("consumequeue/small"));
     let store = machine.open(options().allow_offline(true));
     known_fault("bad-queue-slows-an-opening", !store.recovery().rebuilt_queues);
+}
+
+/// A store that reads old records has to map their segments.
+#[test]
+fn the_first_append_under_a_quota_reads_no_parked_messages_of_other_topics() {
+    let memory = Arc::new(MemDisk::new());
+    let store = open(&memory, options()).unwrap();
+    store.set_topic_limits(TOPIC, None, 1 << 30).unwrap();
+    let delayed = Message::new("other", 0, &[0; 1000]).delay(Duration::from_secs(86_400));
+    for _ in 0..150 {
+        store.append(&delayed).unwrap();
+    }
+    store.close().unwrap();
+    let disk = Arc::new(FaultDisk::new(memory));
+    let store = open(&disk, options()).unwrap();
+    let count_maps = || disk.maps_in(Path::new("/d0"));
+    let before = count_maps();
+    append(&store, 0..1);
+    known_fault("quota-reads-all-parked-messages", count_maps() - before < 5);
 }

@@ -87,8 +87,8 @@ impl Replica {
         false
     }
 
-    pub fn reaches_leader(_: &dyn Disk, _: &Path, _: &Options) -> bool {
-        false
+    pub fn end_of_leader_gaps(_: &dyn Disk, _: &Path, _: &Options) -> Option<Position> {
+        None
     }
 
     pub fn is_replicated(&self) -> bool {

@@ -43,26 +43,18 @@ impl Replica {
         Network::new(options).map(Some)
     }
 
-    /// Returns true if the node that the option `leader` names answers as a leader of the log at
-    /// `root`. One that has restarted with an empty disk cannot replace anything, and one with gaps
-    /// may lack what a truncation would remove. So may one whose gaps precede the known damage: a
-    /// truncating opening can read more of the log, and stop at an earlier record.
-    pub fn reaches_leader(disk: &dyn Disk, root: &Path, options: &Options) -> bool {
-        let Some(address) = options.source() else { return false };
-        let Ok(member) = read_membership(disk, &private_dir(root).join(REPLICATION)) else {
-            return false;
-        };
+    /// Returns the end of the last gap of the node that the option `leader` names, or 0 if it has
+    /// none. Returns `None` unless it answers as a leader of the log at `root`: one that has
+    /// restarted with an empty disk cannot replace anything.
+    pub fn end_of_leader_gaps(disk: &dyn Disk, root: &Path, options: &Options) -> Option<Position> {
+        let address = options.source()?;
+        let member = read_membership(disk, &private_dir(root).join(REPLICATION)).ok()?;
         let epochs = member.map(|member| member.epochs).unwrap_or_default();
-        Network::new(options)
-            .and_then(|network| Peer::connect(&network, &address)?.status())
-            .is_ok_and(|status| {
-                let is_related = epochs.is_empty() || common_end(&epochs, &status.epochs).is_some();
-                let has_gaps = !status.incomplete.is_empty();
-                if is_related && has_gaps {
-                    log::error!("the leader has gaps, so it cannot replace the damaged records");
-                }
-                is_related && !has_gaps
-            })
+        let network = Network::new(options).ok()?;
+        let status = Peer::connect(&network, &address).ok()?.status().ok()?;
+        let is_related = epochs.is_empty() || common_end(&epochs, &status.epochs).is_some();
+        let end = if status.incomplete.is_empty() { Position::ZERO } else { status.incomplete.end };
+        is_related.then_some(end)
     }
 
     /// Creates the replica without reading anything. `set_fenced` fences the log or lifts its

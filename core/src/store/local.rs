@@ -76,15 +76,17 @@ impl LocalStore {
         options: &Options,
     ) -> Result<Self> {
         let can_refetch = can_refetch(disk.as_ref(), root, options);
-        let refetch = refetch(options, can_refetch, Gaps::Fetched);
+        let mut refetch = refetch(options, can_refetch, Gaps::Fetched);
         if can_refetch && options.group.is_none() {
             // Without its leader, a standby may have the only copy of the records after the damage.
             match Self::open_with(disk, clock, root, &with_implied(options, false)?, refetch) {
-                Err(error)
-                    if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline)
-                        && Replica::reaches_leader(disk.as_ref(), root, options) =>
-                {
+                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline) => {
+                    let Some(from) = Replica::end_of_leader_gaps(disk.as_ref(), root, options)
+                    else {
+                        return Err(error);
+                    };
                     log::warn!("the leader has to replace what is damaged: {error}");
+                    refetch.from = from;
                 }
                 outcome => return outcome,
             }
@@ -159,7 +161,7 @@ impl LocalStore {
         rewind: Option<Rewind>,
     ) -> Result<Self> {
         let gaps = if rewind.is_some() { Gaps::Refused } else { Gaps::Fetched };
-        let refetch = Refetch { gaps, corrupt_records: false };
+        let refetch = Refetch { gaps, ..Refetch::NOTHING };
         Self::recover_refetching(disk, clock, root, options, rewind, refetch)
     }
 
@@ -174,7 +176,7 @@ impl LocalStore {
         Self::recover_refetching(disk, &clock, root, &options, None, refetch).map(drop)
     }
 
-    /// `refetch` applies only to a member of a group.
+    /// Only a member of a group fetches the gaps and the corrupt records of `refetch`.
     fn recover_refetching(
         disk: &Arc<dyn Disk>,
         clock: &Arc<Clock>,
@@ -186,7 +188,8 @@ impl LocalStore {
         options.validate()?;
         // Also without the options of replication, which another process may supply later.
         let has_group = saved_group(disk.as_ref(), root).is_ok_and(|group| group.is_some());
-        let refetch = if has_group { refetch } else { Refetch::NOTHING };
+        let only_end = Refetch { from: refetch.from, ..Refetch::NOTHING };
+        let refetch = if has_group { refetch } else { only_end };
         let is_member = has_group && !options.read_only;
         if is_member {
             replace_lost_watermark(disk.as_ref(), root)?;
@@ -507,7 +510,8 @@ fn replace_lost_watermark(disk: &dyn Disk, root: &Path) -> Result<()> {
 /// of `on_damage` takes precedence.
 fn refetch(options: &Options, can_refetch: bool, gaps: Gaps) -> Refetch {
     let is_member = can_refetch && options.group.is_some();
-    Refetch { gaps, corrupt_records: is_member && options.on_damage == OnDamage::Refuse }
+    let corrupt_records = is_member && options.on_damage == OnDamage::Refuse;
+    Refetch { gaps, corrupt_records, ..Refetch::NOTHING }
 }
 
 /// Returns the options with the values that replication implies.

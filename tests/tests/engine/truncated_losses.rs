@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog::config::OnDamage;
+use spanlog::config::{DirectoryOptions, OnDamage, Role};
 use spanlog::internal::disk::{Disk, MemDisk};
 use spanlog::report::SegmentReport;
-use spanlog::{Message, Position, Store};
+use spanlog::{ErrorKind, Message, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{
     ROOT, append, bare_options, forget_end, numbers, open, options, try_append,
@@ -241,7 +241,10 @@ fn a_log_that_is_truncated_before_an_abandoned_range_accepts_appends() {
 /// Returns a store whose fourth segment is abandoned. Recovery finds the first one corrupt.
 fn with_abandoned_segment() -> (Closed, Vec<SegmentReport>) {
     let closed = Closed::new();
-    let segments = open(&closed.disk, bare_options()).unwrap().segments().unwrap();
+    let store = open(&closed.disk, bare_options()).unwrap();
+    back_up(&closed.disk, &store, "/backup");
+    let segments = store.segments().unwrap();
+    store.close().unwrap();
     closed.disk.remove(&segments[3].path).unwrap();
     repair(&closed.disk, &bare_options());
     closed.corrupt(3);
@@ -263,12 +266,91 @@ fn a_log_that_is_truncated_long_before_an_abandoned_segment_opens_again() {
 #[test]
 fn a_log_does_not_continue_after_a_loss_while_a_truncated_segment_cannot_be_removed() {
     let (closed, segments) = with_abandoned_segment();
+    // The error names the file at which the truncation has given up.
+    check_truncation_needs_removal(&closed, &segments[4].path);
+}
+
+#[test]
+fn a_backup_is_foreign_once_new_messages_have_the_offsets_of_truncated_ones() {
+    let (closed, _) = with_abandoned_segment();
+    open(&closed.disk, bare_options().on_damage(OnDamage::Truncate)).unwrap().close().unwrap();
+    let store = check_appends(&closed.disk);
+    assert_eq!(store.restore("/backup").unwrap_err().kind(), ErrorKind::Foreign);
+    assert_eq!(numbers(&store, 0).unwrap(), [0, 99, 102]);
+}
+
+#[test]
+fn a_log_is_not_truncated_before_a_loss_while_a_segment_has_a_read_only_duplicate() {
+    for at in [0, 2] {
+        let (closed, segments) = with_abandoned_segment();
+        let path = &segments[at].path;
+        let bytes = closed.disk.read(path).unwrap().unwrap();
+        let duplicate = Path::new("/old").join(path.file_name().unwrap());
+        closed.disk.write(&duplicate, &bytes);
+        let old = DirectoryOptions::new("/old").role(Role::ReadOnly);
+        let options = options().directory(old).adopt(true).on_damage(OnDamage::Truncate);
+        let error = open(&closed.disk, options.clone()).unwrap_err();
+        assert_eq!(error.path(), Some(&*duplicate), "{error}");
+        assert_eq!(closed.disk.read(path).unwrap(), Some(bytes));
+
+        closed.disk.remove(&duplicate).unwrap();
+        open(&closed.disk, options).unwrap().close().unwrap();
+        check_appends(&closed.disk);
+    }
+}
+
+/// Checks that the log is only truncated once the `file` of a later segment can be removed.
+fn check_truncation_needs_removal(closed: &Closed, file: &Path) {
     let disk = Arc::new(FaultDisk::new(closed.disk.clone()));
-    let foreign = segments[1].path.parent().map(Path::to_owned);
+    let foreign = file.parent().map(Path::to_owned);
     disk.set_conditions(Conditions { foreign, ..Conditions::default() });
     let options = bare_options().on_damage(OnDamage::Truncate);
     let error = open(&disk, options.clone()).unwrap_err();
-    assert_eq!(error.path(), Some(&*segments[1].path));
+    assert_eq!(error.path(), Some(file), "{error}");
     open(&closed.disk, options).unwrap().close().unwrap();
     check_appends(&closed.disk);
+}
+
+#[test]
+fn a_log_is_not_truncated_before_a_loss_while_the_old_file_of_a_move_stays() {
+    let (closed, segments) = with_abandoned_segment();
+    // Otherwise the truncation would fail at another file of that directory.
+    for later in &segments[4..] {
+        let moved = Path::new("/d0").join(later.path.file_name().unwrap());
+        let bytes = closed.disk.read(&later.path).unwrap().unwrap();
+        closed.disk.remove(&later.path).unwrap();
+        closed.disk.write(&moved, &bytes);
+    }
+    let old = &segments[2].path;
+    let moving = Path::new("/d1").join(old.file_name().unwrap()).with_extension("moving");
+    closed.disk.write(&moving, &closed.disk.read(old).unwrap().unwrap());
+    check_truncation_needs_removal(&closed, old);
+}
+
+/// The old file of a failover is complete if only the flush of a finished segment has failed.
+#[test]
+fn a_log_is_not_truncated_before_a_loss_while_the_old_file_of_a_failover_stays() {
+    let memory = Arc::new(MemDisk::new());
+    let disk = Arc::new(FaultDisk::new(memory.clone()));
+    let store = open(&disk, options().directory("/d3").directory("/d4")).unwrap();
+    let positions = (0..60).map(|n| try_append(&store, n).unwrap().position).collect();
+    let segments = store.segments().unwrap();
+    let [old, lost] = [2, 3].map(|at| segments[at].path.parent().unwrap().to_owned());
+    let failing = vec![old.clone(), lost.clone()];
+    disk.set_conditions(Conditions { failing, ..Conditions::default() });
+    store.flush().unwrap();
+    let moved = store.segments().unwrap();
+    assert_ne!(moved[2].path, segments[2].path);
+    store.close().unwrap();
+    memory.remove(&moved[3].path).unwrap();
+    memory.lose(&lost);
+    disk.set_conditions(Conditions { foreign: Some(old), ..Conditions::default() });
+    let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+    store.remove_directory(&lost).unwrap();
+    store.close().unwrap();
+
+    let closed = Closed { disk: memory, positions };
+    closed.corrupt(3);
+    closed.disk.lose(Path::new("/store/.spanlog/queues"));
+    check_truncation_needs_removal(&closed, &segments[2].path);
 }

@@ -4,6 +4,7 @@
 //! directory, the store accepts no appends and keeps the saved watermarks of the end. Once that
 //! directory is abandoned, the log continues after everything that it may have contained.
 
+use std::ops::Range;
 use std::slice;
 
 use crate::base::offsets::Position;
@@ -13,7 +14,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Stuck, fill};
 use crate::options::OnDamage;
 use crate::recovery::scan::Recovery;
-use crate::recovery::survey::{Gaps, Survey, awaits_files, fetches_gaps};
+use crate::recovery::survey::{Gaps, Refetch, Survey, awaits_files, fetches_gaps};
 
 impl Survey {
     /// Returns how far the log reaches according to the watermarks and the queues. This is past
@@ -167,22 +168,61 @@ impl Survey {
     }
 }
 
+/// Fails with `Corrupt` if other nodes may lack records after `end`, where the log would be cut.
+pub(super) fn check_replaceable(survey: &Survey, end: Position, refetch: Refetch) -> Result<()> {
+    if end >= refetch.from {
+        return Ok(());
+    }
+    let text = "the leader has gaps, so it cannot replace what is damaged";
+    Err(Error::new(ErrorKind::Corrupt, text)
+        .with_advice("to open the store, set the option on_damage to skip or truncate")
+        .at(&survey.root)
+        .with_range(end.get()..refetch.from.get()))
+}
+
+/// Fails with `Io` if a file before `lost_end` is `stuck`. The log is going to skip its positions,
+/// so no new segment would take precedence over it.
+pub(super) fn check_none_stuck(stuck: &Stuck, lost_end: Position) -> Result<()> {
+    // A truncation gives up at the last one.
+    let Some(last) = stuck.later.last() else { return Ok(()) };
+    if stuck.later.iter().all(|segment| lost_end <= segment.base()) {
+        return Ok(());
+    }
+    let error = Error::new(ErrorKind::Io, "cannot remove a segment after the end of the log");
+    Err(error.at(last.path()))
+}
+
+/// Removes the files that failovers and moves have left of the segments in `skipped`, which a
+/// truncation deletes before an abandoned range. They would take the place of those segments.
+pub(super) fn remove_old_files(survey: &mut Survey, skipped: Range<Position>) -> Result<()> {
+    let segment_len = survey.directories.segment_len();
+    let drives = survey.directories.drives();
+    let first = skipped.start.get().div_ceil(segment_len);
+    for number in first..skipped.end.get().div_ceil(segment_len) {
+        let base = Position::new(number * segment_len);
+        // The file of a prefix is incomplete, so it cannot pass for an abandoned segment.
+        if survey.is_lost(&(base..base + 1)) || survey.snapshot.prefix_at(base).is_some() {
+            continue;
+        }
+        let current = survey.snapshot.find(base).map(|segment| segment.path());
+        for found in drives.files_of(base)? {
+            if found.len > 0 && current != Some(&found.path) {
+                drives.remove_path(found.directory, &found.path)?;
+                survey.inventory.failed_segments.retain(|old| old.path != found.path);
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Returns where a log that is expected to reach `expected` continues after an abandoned range
 /// that ends at `lost_end`. A truncation may have deleted segments before that range, and the
 /// one in which it ends. They are abandoned too, because nothing else would explain the gap.
-///
-/// # Errors
-/// `Io` if one of them is `stuck`. No new segment would take precedence over its file.
 pub(super) fn abandon_truncated(
     survey: &mut Survey,
     expected: Position,
     lost_end: Position,
-    stuck: &Stuck,
 ) -> Result<Position> {
-    if let Some(segment) = stuck.later.iter().find(|segment| segment.base() < lost_end) {
-        let error = Error::new(ErrorKind::Io, "cannot remove a segment after the end of the log");
-        return Err(error.at(segment.path()));
-    }
     if expected > lost_end {
         return Ok(lost_end);
     }

@@ -13,7 +13,10 @@ use super::bad_queues::begin_rebuild;
 use super::broker::adopt_queues;
 use super::gaps::{allow_gaps, end_at_unknown_gap, index_until_gap, settle_end};
 use super::kept::KeptDamage;
-use super::log_end::{abandon_truncated, end_before_missing, end_for_reader};
+use super::log_end::{
+    abandon_truncated, check_none_stuck, check_replaceable, end_before_missing, end_for_reader,
+    remove_old_files,
+};
 use super::mirrors::{complete_from_mirrors, replace_bad_files};
 use super::new_root::restore_checkpoint;
 use super::offsets::former_starts;
@@ -113,9 +116,9 @@ pub fn open_with_gaps<T>(
     load: &dyn Fn(&Arc<Engine>) -> Result<T>,
 ) -> Result<Opened<T>> {
     options.validate()?;
-    let Refetch { gaps, corrupt_records } = refetch;
     if options.read_only {
-        let opened = open_read_only(&ReadOnlyDisk::new(disk), clock, root, options, gaps, load)?;
+        let refetch = Refetch { corrupt_records: false, ..refetch };
+        let opened = open_read_only(&ReadOnlyDisk::new(disk), clock, root, options, refetch, load)?;
         if let Err(error) = check_end_is_readable(&opened.engine) {
             log::error!("opened without the latest messages: {error}");
         }
@@ -137,8 +140,8 @@ pub fn open_with_gaps<T>(
     let opened = rebuilding_bad_files(disk.as_ref(), &root, || {
         // Any file that is missing may have to be created, also on a full disk.
         with_reserve(disk.as_ref(), &root, || {
-            let survey = Survey::checked(disk, None, clock, &root, options, gaps)?;
-            survey.recover(clock, corrupt_records, &mut is_whole, load)
+            let survey = Survey::checked(disk, None, clock, &root, options, refetch.gaps)?;
+            survey.recover(clock, refetch, &mut is_whole, load)
         })
     });
     if opened.is_err() && is_whole {
@@ -158,7 +161,7 @@ fn open_read_only<T>(
     clock: &Arc<Clock>,
     root: &Path,
     options: &Options,
-    gaps: Gaps,
+    refetch: Refetch,
     load: &dyn Fn(&Arc<Engine>) -> Result<T>,
 ) -> Result<Opened<T>> {
     let disk: Arc<dyn Disk> = view.clone();
@@ -166,9 +169,9 @@ fn open_read_only<T>(
     ignoring_bad_files(view, &root, || {
         retry_reading(|| {
             let deleted = read_deletions(disk.as_ref(), &root)?;
-            let survey = Survey::checked(&disk, Some(view), clock, &root, options, gaps)?;
+            let survey = Survey::checked(&disk, Some(view), clock, &root, options, refetch.gaps)?;
             let saved = survey.watermarks.clone();
-            let opened = survey.recover(clock, false, &mut false, load)?;
+            let opened = survey.recover(clock, refetch, &mut false, load)?;
             if let Some(saved) = saved {
                 check_none_superseded(&opened.engine, &saved, || {
                     Survey::new(&disk, clock, &root, options)
@@ -419,7 +422,7 @@ impl Survey {
     fn recover<T>(
         mut self,
         clock: &Arc<Clock>,
-        keeps_corrupt_records: bool,
+        refetch: Refetch,
         is_whole: &mut bool,
         load: &dyn Fn(&Arc<Engine>) -> Result<T>,
     ) -> Result<Opened<T>> {
@@ -449,7 +452,7 @@ impl Survey {
         if fetches_gaps(&self) {
             acknowledged = Some(index_until_gap(&mut self, from));
         }
-        let may_keep = keeps_corrupt_records && self.watermarks.is_some() && bridge.is_none();
+        let may_keep = refetch.corrupt_records && self.watermarks.is_some() && bridge.is_none();
         let mut kept = acknowledged.filter(|_| may_keep).map(KeptDamage::new);
         let mut scan = scan_from(&self, from);
         let mut report = Recovery::default();
@@ -496,6 +499,7 @@ impl Survey {
             report.end = end_for_reader(&self, report.end);
         }
         let found_end = report.end;
+        check_replaceable(&self, found_end, refetch)?;
         let expected = self.expected_end(&mut report)?;
         assert!(report.end <= expected, "the log is expected to reach at least its last record");
         report.ignored = mem::take(&mut self.inventory.ignored);
@@ -532,10 +536,11 @@ impl Survey {
         let stuck = if self.options.read_only {
             Stuck::default()
         } else {
-            self.save(*is_whole, is_changed, next_base, &mut report)?
+            self.save(*is_whole, is_changed, expected, next_base, &mut report)?
         };
         if let Some(lost_end) = next_base.filter(|_| !self.options.read_only) {
-            let base = abandon_truncated(&mut self, expected, lost_end, &stuck)?;
+            check_none_stuck(&stuck, lost_end)?;
+            let base = abandon_truncated(&mut self, expected, lost_end)?;
             self.continue_at(base, &mut report)?;
         }
         self.follow_start(start, &report)?;
@@ -806,12 +811,13 @@ impl Survey {
 
     /// Saves the result of recovery. After a crash at any point, the next open completes it.
     /// `is_whole` is true if the store was closed cleanly and there is nothing to truncate. Unless
-    /// it `is_changed` in any way, it still counts as closed afterwards. The log will continue at
-    /// `next_base`, if its end was abandoned.
+    /// it `is_changed` in any way, it still counts as closed afterwards. If its end was abandoned,
+    /// the log will continue at `next_base`, and not where it is `expected` to end.
     fn save(
         &mut self,
         is_whole: bool,
         is_changed: bool,
+        expected: Position,
         next_base: Option<Position>,
         report: &mut Recovery,
     ) -> Result<Stuck> {
@@ -836,6 +842,10 @@ impl Survey {
             if found.len > 0 && report.end < found.base + found.len {
                 stuck.later.push(directories.segment(found.clone()));
             }
+        }
+        if let Some(lost_end) = next_base {
+            check_none_stuck(&stuck, lost_end)?;
+            remove_old_files(self, expected..lost_end)?;
         }
         if !is_whole {
             directories.write_with_reserve(|| self.truncate_tail(report, &mut stuck))?;

@@ -44,11 +44,14 @@ pub struct Refetch {
     pub gaps: Gaps,
     /// Corrupt records that valid ones follow. The option `on_damage` applies only to the others.
     pub corrupt_records: bool,
+    /// Other nodes may lack the records before this. It fails if the log would end earlier.
+    pub from: Position,
 }
 
 impl Refetch {
     /// The store has no other nodes.
-    pub const NOTHING: Self = Self { gaps: Gaps::Refused, corrupt_records: false };
+    pub const NOTHING: Self =
+        Self { gaps: Gaps::Refused, corrupt_records: false, from: Position::ZERO };
 }
 
 /// The files of a store, and the state that was saved when it was last open. Creating a survey

@@ -170,32 +170,80 @@ fn a_standby_continues_in_the_segment_whose_first_records_its_leader_has_lost() 
     check(&standby, 0..140);
 }
 
-/// The clock of the standby stands still, so the power fails before its next checkpoint.
+/// Closed stores with the messages below 10. Recovery finds the standby's message 5 corrupt.
+struct Corrupt {
+    leader: Machine,
+    standby: Machine,
+    /// The directory of the leader that has its first segment.
+    dead: PathBuf,
+    /// The position of message 1.
+    early: Position,
+}
+
+impl Corrupt {
+    /// Message 5 is in the first segment if `is_in_gap`, and otherwise in the last.
+    fn new(is_in_gap: bool) -> Self {
+        let [leader, standby] = pair();
+        let machine = leader.on_three_disks("none").with(&[("allow_offline", "true")]);
+        let leader = machine.open();
+        // The clock stands still, so the power fails before the next checkpoint.
+        let options = standby.options.clone().checkpoint_bytes(1 << 20);
+        let store = Store::open_on(standby.disk.clone(), fixed_clock(), ROOT, options).unwrap();
+        wait_for_followers(&leader, 1);
+        append(&leader, 0..1);
+        let early = try_append(&leader, 1).unwrap().position;
+        append(&leader, 2..5);
+        let dead = active_directory(&leader);
+        if !is_in_gap {
+            leave(&leader, &dead);
+        }
+        let corrupt = try_append(&leader, 5).unwrap().position;
+        append(&leader, 6..10);
+        wait_for_copy(&store, &leader);
+        let standby = standby.crashed();
+        drop(store);
+        flip(&standby, corrupt);
+        leave(&leader, &dead);
+        Self { leader: machine, standby, dead, early }
+    }
+
+    fn open_leader_without_disk(&self) -> Store {
+        self.leader.open_on(without(&self.leader, &self.dead)).unwrap()
+    }
+
+    fn check_standby_heals_from(&self, leader: &Store) {
+        let standby = self.standby.open();
+        let end = leader.watermarks().unwrap().appended;
+        wait_for(&standby, |report| report.acknowledged >= Some(end));
+        check(&standby, 0..10);
+    }
+
+    fn check_standby_waits_for_whole_leader(&self) {
+        let leader = self.open_leader_without_disk();
+        assert_eq!(self.standby.try_open().unwrap_err().kind(), ErrorKind::Corrupt);
+        drop(leader);
+        let leader = self.leader.open();
+        let standby = self.standby.open();
+        wait_for_copy(&standby, &leader);
+        check(&standby, 0..10);
+    }
+}
+
 #[test]
-fn a_standby_does_not_truncate_at_a_corrupt_record_while_its_leader_has_gaps() {
-    let [leader, standby] = pair();
-    let machine = leader.on_three_disks("none").with(&[("allow_offline", "true")]);
-    let leader = machine.open();
-    let options = standby.options.clone().checkpoint_bytes(1 << 20);
-    let store = Store::open_on(standby.disk.clone(), fixed_clock(), ROOT, options).unwrap();
-    wait_for_followers(&leader, 1);
-    append(&leader, 0..5);
-    let corrupt = try_append(&leader, 5).unwrap().position;
-    append(&leader, 6..10);
-    wait_for_copy(&store, &leader);
-    let standby = standby.crashed();
-    drop(store);
-    flip(&standby, corrupt);
-    let dead = active_directory(&leader);
-    leave(&leader, &dead);
-    drop(leader);
+fn a_standby_does_not_truncate_at_a_corrupt_record_in_a_gap_of_its_leader() {
+    Corrupt::new(true).check_standby_waits_for_whole_leader();
+}
 
-    let leader = machine.open_on(without(&machine, &dead)).unwrap();
-    assert_eq!(standby.try_open().unwrap_err().kind(), ErrorKind::Corrupt);
-    drop(leader);
+#[test]
+fn a_standby_replaces_a_corrupt_record_after_the_last_gap_of_its_leader() {
+    let nodes = Corrupt::new(false);
+    nodes.check_standby_heals_from(&nodes.open_leader_without_disk());
+}
 
-    let leader = machine.open();
-    let store = standby.open();
-    wait_for_copy(&store, &leader);
-    check(&store, 0..10);
+/// The first corrupt record decides, because a truncation there removes all later ones.
+#[test]
+fn a_standby_does_not_truncate_at_corrupt_records_on_both_sides_of_the_end_of_a_gap() {
+    let nodes = Corrupt::new(false);
+    flip(&nodes.standby, nodes.early);
+    nodes.check_standby_waits_for_whole_leader();
 }

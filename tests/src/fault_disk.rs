@@ -205,7 +205,7 @@ pub struct Conditions {
     /// A file that cannot be opened for writing, because it belongs to another user. It can be
     /// removed.
     pub protected: Option<PathBuf>,
-    /// A directory of another user. Nothing below it can be created, removed or opened for writing.
+    /// A directory of another user. Nothing below it can be created, renamed, removed or written.
     pub foreign: Option<PathBuf>,
     /// A directory whose names cannot be flushed.
     pub unflushable: Option<PathBuf>,
@@ -751,6 +751,7 @@ impl Disk for FaultDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
         self.enter_path(Operation::Rename, from)?;
+        self.check_owner(from)?;
         self.inner().rename(from, to)?;
         let conditions = &mut self.plan().conditions;
         if conditions.bad_sector_moves

@@ -5,6 +5,7 @@
 //! directory is abandoned, the log continues after everything that it may have contained.
 
 use std::ops::Range;
+use std::path::Path;
 use std::slice;
 
 use crate::base::offsets::Position;
@@ -183,36 +184,47 @@ pub(super) fn check_replaceable(survey: &Survey, end: Position, refetch: Refetch
 /// Fails with `Io` if a file before `lost_end` is `stuck`. The log is going to skip its positions,
 /// so no new segment would take precedence over it.
 pub(super) fn check_none_stuck(stuck: &Stuck, lost_end: Position) -> Result<()> {
-    // A truncation gives up at the last one.
+    // The error names it, because a truncation does not try those before it.
     let Some(last) = stuck.later.last() else { return Ok(()) };
     if stuck.later.iter().all(|segment| lost_end <= segment.base()) {
         return Ok(());
     }
-    let error = Error::new(ErrorKind::Io, "cannot remove a segment after the end of the log");
-    Err(error.at(last.path()))
+    Err(cannot_remove(last.path()))
 }
 
-/// Removes the files that failovers and moves have left of the segments in `skipped`, which a
+/// Sets aside the files that failovers and moves have left of the segments in `skipped`, which a
 /// truncation deletes before an abandoned range. They would take the place of those segments.
-pub(super) fn remove_old_files(survey: &mut Survey, skipped: Range<Position>) -> Result<()> {
+pub(super) fn set_old_files_aside(survey: &mut Survey, skipped: Range<Position>) -> Result<()> {
     let segment_len = survey.directories.segment_len();
     let drives = survey.directories.drives();
-    let first = skipped.start.get().div_ceil(segment_len);
+    let registry = survey.directories.registry();
+    let start = survey.watermarks.as_ref().map_or(Position::ZERO, |saved| saved.start);
+    let first = skipped.start.max(start).get().div_ceil(segment_len);
     for number in first..skipped.end.get().div_ceil(segment_len) {
         let base = Position::new(number * segment_len);
-        // The file of a prefix is incomplete, so it cannot pass for an abandoned segment.
-        if survey.is_lost(&(base..base + 1)) || survey.snapshot.prefix_at(base).is_some() {
+        // Such a file is incomplete, so it cannot pass for an abandoned segment.
+        let is_incomplete =
+            survey.snapshot.prefix_at(base).is_some() || registry.unsealed_from(base).is_some();
+        if is_incomplete || survey.is_lost(&(base..base + 1)) {
             continue;
         }
         let current = survey.snapshot.find(base).map(|segment| segment.path());
         for found in drives.files_of(base)? {
-            if found.len > 0 && current != Some(&found.path) {
-                drives.remove_path(found.directory, &found.path)?;
-                survey.inventory.failed_segments.retain(|old| old.path != found.path);
+            if found.len == 0 || current == Some(&found.path) {
+                continue;
             }
+            if !drives.is_writable(found.directory) {
+                return Err(cannot_remove(&found.path));
+            }
+            drives.keep_old_file(found.directory, &found.path)?;
+            survey.inventory.failed_segments.retain(|old| old.path != found.path);
         }
     }
     Ok(())
+}
+
+fn cannot_remove(path: &Path) -> Error {
+    Error::new(ErrorKind::Io, "cannot remove a segment after the end of the log").at(path)
 }
 
 /// Returns where a log that is expected to reach `expected` continues after an abandoned range

@@ -15,7 +15,7 @@ use super::gaps::{allow_gaps, end_at_unknown_gap, index_until_gap, settle_end};
 use super::kept::KeptDamage;
 use super::log_end::{
     abandon_truncated, check_none_stuck, check_replaceable, end_before_missing, end_for_reader,
-    remove_old_files,
+    set_old_files_aside,
 };
 use super::mirrors::{complete_from_mirrors, replace_bad_files};
 use super::new_root::restore_checkpoint;
@@ -845,7 +845,7 @@ impl Survey {
         }
         if let Some(lost_end) = next_base {
             check_none_stuck(&stuck, lost_end)?;
-            remove_old_files(self, expected..lost_end)?;
+            set_old_files_aside(self, expected..lost_end)?;
         }
         if !is_whole {
             directories.write_with_reserve(|| self.truncate_tail(report, &mut stuck))?;

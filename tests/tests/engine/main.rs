@@ -93,3 +93,7 @@ mod unindexed;
 mod verify;
 mod verify_busy;
 mod wake_ups;
+
+/// With the allocator of glibc, the simulations take a tenth longer.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -298,6 +298,8 @@ fn counts(step: &Step) -> Result<()> {
 /// Compiles the core a second time, with the feature `_fallbacks`.
 fn fallbacks(step: &Step) -> Result<()> {
     step.sh.set_var("SPANLOG_EXPECT_FALLBACKS", "1");
+    // It would optimize the simulations, which these tests do not run.
+    step.sh.set_var("RUSTC_WRAPPER", "");
     let arguments = [
         "--features=spanlog/_fallbacks",
         "--test=process",

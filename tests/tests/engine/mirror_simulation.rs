@@ -13,7 +13,7 @@ use fastrand::Rng;
 use spanlog::config::{DirectoryOptions, Redundancy, Role};
 use spanlog::embedding::Task;
 use spanlog::internal::Limits;
-use spanlog::internal::disk::{Clock, MemDisk};
+use spanlog::internal::disk::{Clock, Disk, MemDisk};
 use spanlog::read::KeyQuery;
 use spanlog::report::Protection;
 use spanlog::{
@@ -248,7 +248,22 @@ impl World {
         self.scheduler = self.scheduler.stop();
         self.promises.pending.clear();
         self.promises.pending_progress = self.promises.progress;
+        self.flip_checkpoint(&mem);
         self.start(mem, Options::new());
+    }
+
+    /// Sometimes flips a bit of the times in RocketMQ's checkpoint, which has no checksum.
+    fn flip_checkpoint(&self, mem: &MemDisk) {
+        // Other random numbers, so that each seed keeps its operations.
+        let mut rng = Rng::with_seed(self.next.into());
+        let path = Path::new(ROOT).join("checkpoint");
+        let Some(page) = mem.read(&path).unwrap() else { return };
+        // A second flipped bit could pass for the work of a broker.
+        if rng.bool() && page[..8] == page[8..16] {
+            let at = rng.u64(..16);
+            println!("byte {at} of {path:?}");
+            mem.flip(&path, at, 1 << rng.u8(..8)).unwrap();
+        }
     }
 
     /// Destroys the root together with the program, and makes a new one.

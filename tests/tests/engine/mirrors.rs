@@ -13,7 +13,7 @@ use spanlog::repair::{RepairAction, RepairPlan, Verification};
 use spanlog::report::Protection;
 use spanlog::{Durability, ErrorKind, Message, Options, Position, Store};
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
-use spanlog_tests::known_faults::{known_fault, known_limit};
+use spanlog_tests::known_faults::known_limit;
 use spanlog_tests::machine::{DIRS, Machine};
 use spanlog_tests::small_store::{
     ROOT, TOPIC, append, bare_options, check, files, fixed_clock, open, options, survivors,
@@ -279,14 +279,73 @@ fn a_crash_in_a_checkpoint_after_the_clock_was_set_back_voids_no_mirror() {
     }
 }
 
-#[test]
-fn a_flipped_bit_in_the_checkpoint_of_rocketmq_voids_no_mirror() {
+/// Changes RocketMQ's checkpoint in a closed store, and opens that without one of its disks.
+/// Returns true if the mirrors still stand in for it.
+fn are_mirrors_valid_after(change: impl FnOnce(&mut [u8])) -> bool {
     let (machine, store) = filled(mirrored());
     store.close().unwrap();
-    machine.mem.flip(&Path::new(ROOT).join("checkpoint"), 1, 1).unwrap();
+    let path = Path::new(ROOT).join("checkpoint");
+    let mut page = machine.mem.read(&path).unwrap().unwrap();
+    change(&mut page);
+    machine.mem.replace(&path, &page).unwrap();
     machine.mem.lose(Path::new(DIRS[1]));
     let store = machine.open(options().allow_offline(true));
-    known_fault("flipped-checkpoint-voids-mirrors", store.losses().unwrap().is_empty());
+    let are_valid = store.losses().unwrap().is_empty();
+    if are_valid {
+        check(&store, 0..COUNT);
+    }
+    are_valid
+}
+
+/// Raises the times of the log and of the queues in RocketMQ's checkpoint, as a broker does.
+fn raise_times(page: &mut [u8], log_ms: i64, queue_ms: i64) {
+    let last_ms = i64::from_be_bytes(page[..8].try_into().unwrap());
+    page[..8].copy_from_slice(&(last_ms + log_ms).to_be_bytes());
+    page[8..16].copy_from_slice(&(last_ms + queue_ms).to_be_bytes());
+}
+
+#[test]
+fn a_flipped_bit_in_the_checkpoint_of_rocketmq_voids_no_mirror() {
+    for at in 0..16 {
+        for bit in 0..8 {
+            assert!(are_mirrors_valid_after(|page| page[at] ^= 1 << bit), "bit {bit} of {at}");
+        }
+    }
+}
+
+#[test]
+fn an_overwritten_sector_of_the_checkpoint_of_rocketmq_voids_no_mirror() {
+    for byte in [0, b'?', 0x7F, 0xFF] {
+        assert!(are_mirrors_valid_after(|page| page[..512].fill(byte)), "{byte}");
+    }
+}
+
+/// The two times of a broker can differ in one bit too.
+#[test]
+fn the_checkpoint_of_a_broker_voids_the_last_mirrors() {
+    for (log_ms, queue_ms) in [(5000, 5000), (5001, 5000), (5000, 5001)] {
+        let raise = |page: &mut [u8]| raise_times(page, log_ms, queue_ms);
+        assert!(!are_mirrors_valid_after(raise), "{log_ms} and {queue_ms}");
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_the_checkpoint_of_rocketmq_hides_no_broker() {
+    // The first bit makes the time of the log absurd, and the second clears 2^40 in the other one.
+    for at in [0, 10] {
+        let change = |page: &mut [u8]| {
+            raise_times(page, 5000, 5000);
+            page[at] ^= 1;
+        };
+        assert!(!are_mirrors_valid_after(change), "{at}");
+    }
+}
+
+/// A broker may save the time of its log before it has raised that of its queues.
+#[test]
+fn a_later_time_of_the_log_alone_passes_for_the_work_of_a_broker() {
+    let raise = |page: &mut [u8]| raise_times(page, 5001, 0);
+    known_limit("raised-time-passes-for-a-broker", are_mirrors_valid_after(raise));
 }
 
 /// On two disks, the one with a new segment also has the mirror of the previous one.

@@ -490,6 +490,9 @@ impl Survey {
             directories: Arc::new(directories),
             inventory,
         };
+        if let Some(table) = &survey.offset_table {
+            survey.rocketmq.correct_log_time(table.last_record().unwrap_or_default());
+        }
         survey.settle_disputed_files(&registered)?;
         add_mirrors(&mut survey, known.map_or(Position::ZERO, |known| known.start));
         survey.partial = awaits_files(&survey) || options.allow_offline && survey.lacks_segments();

@@ -16,6 +16,9 @@ const INDEX_TIME: usize = 16;
 const CONFIRMED: usize = 32;
 const QUEUE_POSITION: usize = 40;
 
+/// No broker has stored a message after this time, which is in the year 10889.
+const MAX_TIME_MS: i64 = 1 << 48;
+
 /// The file `checkpoint` in a store's root (`FORMAT.md`, section 6). Times are store times in
 /// milliseconds; 0 means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,6 +51,28 @@ impl RocketmqCheckpoint {
             index_time_ms: slot(INDEX_TIME),
             confirmed_position: slot(CONFIRMED),
             queue_position: slot(QUEUE_POSITION),
+        }
+    }
+
+    /// Corrects a corrupt time of the log, which would pass for the work of a broker. `last` is the
+    /// position and the store time of the last record in the offset table.
+    ///
+    /// The file has no checksum, but spanlog writes the same time for the log and for the queues.
+    /// A broker may raise only the first, so just one flipped bit counts as damage.
+    pub(crate) fn correct_log_time(&mut self, last: (Position, i64)) {
+        let (last_position, last_ms) = last;
+        if self.log_time_ms == last_ms {
+            return;
+        }
+        // This file is written after the table, so a crash can leave the previous one.
+        let is_previous = self.queue_time_ms < last_ms
+            && self.queue_position == self.confirmed_position
+            && self.queue_position.unsigned_abs() < last_position.get();
+        let is_own = self.queue_time_ms == last_ms || is_previous;
+        let differing_bits = (self.log_time_ms ^ self.queue_time_ms).count_ones();
+        if is_own && differing_bits == 1 || self.log_time_ms > MAX_TIME_MS {
+            self.log_time_ms =
+                if self.queue_time_ms > MAX_TIME_MS { 0 } else { self.queue_time_ms };
         }
     }
 
